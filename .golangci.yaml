@@ -80,7 +80,7 @@ linters:
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: telemetry is told everything in a Record
-        methods: # see waypoint/admin/index.go
+        methods: # see waypoint/admin/ui.go
           files: ["${base-path}/{authz,cmd,extend,internal,telemetry,waypoint,xdsclient}/**", "!$test"]
           list-mode: lax
           deny:

@@ -11,15 +11,15 @@ import (
 
 // The race detector makes sync.Pool drop buffers on purpose, hence the build constraint.
 func TestDecideDoesNotAllocate(t *testing.T) {
-	all := everythingRequest(t)
+	all := allClausesRequest(t)
 	for name, c := range map[string]struct {
 		set  *authz.PolicySet
 		r    *authz.Request
 		want string
 	}{
-		"get only":   {getOnly(t), request, "ns[default]-policy[allow-get]-rule[0]"},
-		"many":       {many(t, 10), request, "ns[shop]-policy[p00009]-rule[0]"},
-		"everything": {everything(t), all, "all"},
+		"get only":   {allowGetSet(t), sampleRequest, "ns[default]-policy[allow-get]-rule[0]"},
+		"many":       {numberedPolicySet(t, 10), sampleRequest, "ns[shop]-policy[p00009]-rule[0]"},
+		"everything": {allClausesSet(t), all, "all"},
 	} {
 		if d := c.set.Decide(c.r); d.Policy != c.want {
 			t.Errorf("%s: %+v\n%s", name, d, c.set.Explain(c.r))
@@ -31,7 +31,7 @@ func TestDecideDoesNotAllocate(t *testing.T) {
 }
 
 // The parts of a certificate do not allocate either.
-func TestCertificateDoesNotAllocate(t *testing.T) {
+func TestCertificateClausesDoNotAllocate(t *testing.T) {
 	clauses := []authz.Clause{
 		&authz.Certificate{Names: authz.URINames, Joined: true, Pattern: authz.Exact("a,b")},
 		&authz.Certificate{Names: authz.Subject, Pattern: authz.Exact("CN=x")},
@@ -57,8 +57,8 @@ func TestCertificateDoesNotAllocate(t *testing.T) {
 }
 
 // An automaton reads a value that is not ASCII byte by byte, with a reader that is used again.
-func TestBytesOfAValueDoNotAllocate(t *testing.T) {
-	p := regexOf(t, "[^/]+")
+func TestNonASCIIRegexMatchDoesNotAllocate(t *testing.T) {
+	p := mustRegex(t, "[^/]+")
 	if n := testing.AllocsPerRun(100, func() { p.Match("café") }); n != 0 || !p.Match("café") {
 		t.Errorf("%v allocations; it matches: %v", n, p.Match("café"))
 	}

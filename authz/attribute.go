@@ -10,31 +10,31 @@ import (
 
 // attribute is something of a request that an index looks up: its values are the same whichever policy asks.
 type attribute struct {
-	kind attributeKind
-	name string      // of the header, in lower case; or the key of the filter state
-	of   Address     // for ofAddress
-	at   *MetadataIs // for ofMetadata: a clause about this value
+	kind           attributeKind
+	name           string      // of the header, in lower case; or the key of the filter state
+	address        Address     // for ofAddress
+	metadataClause *MetadataIs // for ofMetadata: a clause about this value
 }
 
 type attributeKind uint8
 
 const (
-	ofPath attributeKind = iota
-	ofHeader
-	ofState
-	ofNamespace // segments after /ns/ in filter state
-	ofAccount   // segments after /sa/ in filter state
-	ofServerName
-	ofPeer
-	ofMetadata
-	ofAddress
-	ofPort
+	attrPath attributeKind = iota
+	attrHeader
+	attrFilterState
+	attrNamespace      // segments after /ns/ in filter state
+	attrServiceAccount // segments after /sa/ in filter state
+	attrServerName
+	attrPeerName
+	attrMetadata
+	attrAddress
+	attrPort
 )
 
 // The marks before the parts of a SPIFFE identity of Istio: spiffe://<trust domain>/ns/<namespace>/sa/<service account>.
 const (
-	namespaceMark = "/ns/"
-	accountMark   = "/sa/"
+	namespaceMarker      = "/ns/"
+	serviceAccountMarker = "/sa/"
 )
 
 // maxAttributes bounds the attributes that a set's indexes look up, and so what a cache has room for: 4 KiB. Policies about others,
@@ -44,165 +44,165 @@ const maxAttributes = 64
 
 // values are what an attribute is in one request. There may be many: lines of a header, names of a certificate, elements of a
 // claim.
-type values struct {
-	loaded bool
-	n      valueCount
-	first  string
-	all    []string // when n is many
+type attributeValues struct {
+	loaded      bool
+	cardinality valueCardinality
+	first       string
+	all         []string // when n is many
 }
 
-type valueCount uint8
+type valueCardinality uint8
 
 const (
-	none     valueCount = iota
-	one                 // first
-	many                // all
-	several             // a header on several lines: first alone when it must certainly match, otherwise not yet gathered
-	anything            // a path with several readings, or none that is known: there is nothing to look up
+	noValue             valueCardinality = iota
+	singleValue                          // first
+	multipleValues                       // all
+	repeatedHeaderValue                  // a header on several lines: first alone when it must certainly match, otherwise not yet gathered
+	ambiguousValue                       // a path with several readings, or none that is known: there is nothing to look up
 )
 
 // cache keeps the values of one request's attributes, so that each is fetched, and each identity read, once. Caches are reused.
-type cache struct {
-	attributes []attribute // of the set
-	values     [maxAttributes]values
-	many       []string // of all attributes with many values
+type attributeCache struct {
+	attributes  []attribute // of the set
+	values      [maxAttributes]attributeValues
+	valueBuffer []string // of all attributes with many values
 }
 
 // maxKept is how much, in values and in bytes, a cache or lines may have room for and still be kept: the usual limit of a request's
 // head.
-const maxKept = 64 << 10
+const maxPooledCapacity = 64 << 10
 
 // release forgets the request.
-func (c *cache) release(to *sync.Pool) {
-	if cap(c.many) > maxKept {
+func (c *attributeCache) release(pool *sync.Pool) {
+	if cap(c.valueBuffer) > maxPooledCapacity {
 		return
 	}
 	clear(c.values[:len(c.attributes)])
-	clear(c.many)
-	c.many = c.many[:0]
-	to.Put(c)
+	clear(c.valueBuffer)
+	c.valueBuffer = c.valueBuffer[:0]
+	pool.Put(c)
 }
 
 // of returns the values of an attribute that a clause may have to match, under a reading: when the clause holds, one of them
 // matches. For a header that has to match certainly, on all of its lines, that is the first line.
-func (c *cache) of(e *evaluation, id uint8, r reading) *values {
+func (c *attributeCache) valuesOf(e *evaluation, id uint8, r matchMode) *attributeValues {
 	v := &c.values[id]
 	if !v.loaded {
 		v.loaded = true
 		c.load(e, &c.attributes[id], v)
 	}
-	if v.n == several && r == possibly {
-		c.gatherLines(v, e, c.attributes[id].name)
+	if v.cardinality == repeatedHeaderValue && r == possibleMatch {
+		c.collectHeaderLines(v, e, c.attributes[id].name)
 	}
 	return v
 }
 
-func (v *values) set(s string, ok bool) {
+func (v *attributeValues) setSingle(s string, ok bool) {
 	if ok {
-		v.n, v.first = one, s
+		v.cardinality, v.first = singleValue, s
 	}
 }
 
-func (c *cache) load(e *evaluation, a *attribute, v *values) {
+func (c *attributeCache) load(e *evaluation, a *attribute, v *attributeValues) {
 	switch a.kind {
-	case ofPath:
-		if path := e.requestPath(); path.state == onePath {
-			v.set(path.path, true)
-		} else if path.state != noPath {
-			v.n = anything
+	case attrPath:
+		if path := e.requestPath(); path.state == pathUnique {
+			v.setSingle(path.path, true)
+		} else if path.state != pathAbsent {
+			v.cardinality = ambiguousValue
 		}
-	case ofHeader:
-		if a.name == ":path" && e.requestPath().state != onePath && e.path.state != noPath {
-			v.n = anything
+	case attrHeader:
+		if a.name == ":path" && e.requestPath().state != pathUnique && e.path.state != pathAbsent {
+			v.cardinality = ambiguousValue
 			return
 		}
-		v.set(e.lineOf(a.name, 0))
-		if _, more := e.lineOf(a.name, 1); more {
-			v.n = several
+		v.setSingle(e.headerLine(a.name, 0))
+		if _, more := e.headerLine(a.name, 1); more {
+			v.cardinality = repeatedHeaderValue
 		}
-	case ofState:
-		v.set(e.filterState(a.name))
-	case ofNamespace:
+	case attrFilterState:
+		v.setSingle(e.filterState(a.name))
+	case attrNamespace:
 		if s, ok := e.filterState(a.name); ok {
-			c.gatherMarked(v, s, namespaceMark)
+			c.collectSegments(v, s, namespaceMarker)
 		}
-	case ofAccount:
+	case attrServiceAccount:
 		if s, ok := e.filterState(a.name); ok {
-			c.gatherMarked(v, s, accountMark)
+			c.collectSegments(v, s, serviceAccountMarker)
 		}
-	case ofServerName:
-		v.set(e.request.ServerName, true)
-	case ofPeer:
+	case attrServerName:
+		v.setSingle(e.request.ServerName, true)
+	case attrPeerName:
 		if peer := e.request.Peer; peer != nil {
-			c.gatherPeer(v, peer)
+			c.collectPeerNames(v, peer)
 		}
-	case ofMetadata:
-		switch kind := e.metadataValue(a.at).GetKind().(type) {
+	case attrMetadata:
+		switch kind := e.metadataValue(a.metadataClause).GetKind().(type) {
 		case *structpb.Value_StringValue:
-			v.set(kind.StringValue, true)
+			v.setSingle(kind.StringValue, true)
 		case *structpb.Value_ListValue:
-			c.gatherList(v, kind.ListValue)
+			c.collectListStrings(v, kind.ListValue)
 		}
 	}
 }
 
 // end gives v the values gathered since from, each once: a line that is repeated a thousand times is looked up once.
-func (c *cache) end(v *values, from int) {
-	all := c.many[from:]
+func (c *attributeCache) finishValues(v *attributeValues, from int) {
+	all := c.valueBuffer[from:]
 	slices.Sort(all)
-	v.all, v.n = slices.Compact(all), many
+	v.all, v.cardinality = slices.Compact(all), multipleValues
 }
 
 // gatherLines gathers the lines of a header and the lines joined with commas: what a clause sees that need only possibly hold.
-func (c *cache) gatherLines(v *values, e *evaluation, name string) {
-	from := len(c.many)
-	lines, joined := e.linesOf(name)
-	c.many = append(append(c.many, lines...), joined)
-	c.end(v, from)
+func (c *attributeCache) collectHeaderLines(v *attributeValues, e *evaluation, name string) {
+	from := len(c.valueBuffer)
+	lines, joined := e.repeatedHeaderLines(name)
+	c.valueBuffer = append(append(c.valueBuffer, lines...), joined)
+	c.finishValues(v, from)
 }
 
 // gatherMarked gathers the segments that follow a mark: "shop" of spiffe://td/ns/shop/sa/web after /ns/. There is one, in an
 // identity as Istio issues them; whatever else comes, all are found, those that overlap too.
-func (c *cache) gatherMarked(v *values, s, mark string) {
-	at := strings.Index(s, mark)
+func (c *attributeCache) collectSegments(v *attributeValues, s, marker string) {
+	at := strings.Index(s, marker)
 	if at < 0 {
 		return
 	}
-	segment, rest := segmentAfter(s[at:], mark)
-	if at = strings.Index(rest, mark); at < 0 {
-		v.set(segment, true)
+	segment, rest := segmentAfter(s[at:], marker)
+	if at = strings.Index(rest, marker); at < 0 {
+		v.setSingle(segment, true)
 		return
 	}
-	from := len(c.many)
-	for c.many = append(c.many, segment); at >= 0; at = strings.Index(rest, mark) {
-		segment, rest = segmentAfter(rest[at:], mark)
-		c.many = append(c.many, segment)
+	from := len(c.valueBuffer)
+	for c.valueBuffer = append(c.valueBuffer, segment); at >= 0; at = strings.Index(rest, marker) {
+		segment, rest = segmentAfter(rest[at:], marker)
+		c.valueBuffer = append(c.valueBuffer, segment)
 	}
-	c.end(v, from)
+	c.finishValues(v, from)
 }
 
 // segmentAfter takes the segment after a mark that s begins with. The rest begins with the last slash of the mark: another mark
 // may begin there.
-func segmentAfter(s, mark string) (segment, rest string) {
-	rest = s[len(mark)-1:]
+func segmentAfter(s, marker string) (segment, rest string) {
+	rest = s[len(marker)-1:]
 	segment, _, _ = strings.Cut(rest[1:], "/")
 	return segment, rest
 }
 
-func (c *cache) gatherPeer(v *values, p *Peer) {
-	from := len(c.many)
-	c.many = append(c.many, p.URISANs...)
-	c.many = append(c.many, p.DNSSANs...)
-	c.many = append(c.many, p.Subject)
-	c.end(v, from)
+func (c *attributeCache) collectPeerNames(v *attributeValues, p *Peer) {
+	from := len(c.valueBuffer)
+	c.valueBuffer = append(c.valueBuffer, p.URISANs...)
+	c.valueBuffer = append(c.valueBuffer, p.DNSSANs...)
+	c.valueBuffer = append(c.valueBuffer, p.Subject)
+	c.finishValues(v, from)
 }
 
-func (c *cache) gatherList(v *values, list *structpb.ListValue) {
-	from := len(c.many)
+func (c *attributeCache) collectListStrings(v *attributeValues, list *structpb.ListValue) {
+	from := len(c.valueBuffer)
 	for _, element := range list.GetValues() {
 		if text, ok := element.GetKind().(*structpb.Value_StringValue); ok {
-			c.many = append(c.many, text.StringValue)
+			c.valueBuffer = append(c.valueBuffer, text.StringValue)
 		}
 	}
-	c.end(v, from)
+	c.finishValues(v, from)
 }

@@ -12,26 +12,28 @@ import (
 )
 
 // state is filter state with the identity of the client.
-type state string
+type principalState string
 
-func (s state) FilterState(key string) (string, bool) { return string(s), key == authz.PeerPrincipal }
+func (s principalState) FilterState(key string) (string, bool) {
+	return string(s), key == authz.PeerPrincipal
+}
 
 // headers holds one header, perhaps on several lines.
-type headers struct {
+type singleHeader struct {
 	name   string
 	values []string
 }
 
-func (h *headers) Header(name string, i int) (string, bool) {
+func (h *singleHeader) Header(name string, i int) (string, bool) {
 	if name != h.name || i >= len(h.values) {
 		return "", false
 	}
 	return h.values[i], true
 }
 
-type claims struct{ s *structpb.Struct }
+type claimsMetadata struct{ s *structpb.Struct }
 
-func (c claims) Metadata(authz.MetadataSource, string) *structpb.Struct { return c.s }
+func (c claimsMetadata) Metadata(authz.MetadataSource, string) *structpb.Struct { return c.s }
 
 func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *authz.PolicySet {
 	tb.Helper()
@@ -43,7 +45,7 @@ func mustCompile(tb testing.TB, action authz.Action, policies ...authz.Policy) *
 }
 
 // getOnly is what istiod sends for a policy that allows GET.
-func getOnly(tb testing.TB) *authz.PolicySet {
+func allowGetSet(tb testing.TB) *authz.PolicySet {
 	return mustCompile(tb, authz.Allow, authz.Policy{
 		Name:        "ns[default]-policy[allow-get]-rule[0]",
 		Permissions: []authz.Clause{authz.And{authz.Or{&authz.Header{Name: ":method", Pattern: authz.Exact("GET")}}}},
@@ -52,7 +54,7 @@ func getOnly(tb testing.TB) *authz.PolicySet {
 }
 
 // many is n policies by method, path and principal, of which the last matches request.
-func many(tb testing.TB, n int) *authz.PolicySet {
+func numberedPolicySet(tb testing.TB, n int) *authz.PolicySet {
 	var policies []authz.Policy
 	for i := range n {
 		policies = append(policies, authz.Policy{
@@ -69,13 +71,13 @@ func many(tb testing.TB, n int) *authz.PolicySet {
 	return mustCompile(tb, authz.Allow, policies...)
 }
 
-var request = &authz.Request{
+var sampleRequest = &authz.Request{
 	HTTP: true, Method: "GET", Path: "/service0/item?id=1", PathNormalized: true, Authority: "shop:8080",
-	FilterState:    state("spiffe://cluster.local/ns/shop/sa/client0"),
+	FilterState:    principalState("spiffe://cluster.local/ns/shop/sa/client0"),
 	DirectRemoteIP: netip.MustParseAddr("10.1.2.3"), Destination: netip.MustParseAddrPort("10.96.0.7:8080"),
 }
 
-func regexOf(tb testing.TB, expr string) authz.Pattern {
+func mustRegex(tb testing.TB, expr string) authz.Pattern {
 	p, err := authz.Regex(expr)
 	if err != nil {
 		tb.Fatal(err)
@@ -84,7 +86,7 @@ func regexOf(tb testing.TB, expr string) authz.Pattern {
 }
 
 // everything holds one clause of each kind, none of which decides before the others are evaluated.
-func everything(tb testing.TB) *authz.PolicySet {
+func allClausesSet(tb testing.TB) *authz.PolicySet {
 	template, err := authz.ParseTemplate("/service0/*")
 	if err != nil {
 		tb.Fatal(err)
@@ -96,8 +98,8 @@ func everything(tb testing.TB) *authz.PolicySet {
 		&authz.IP{Of: authz.DirectRemoteIP, Range: netip.MustParsePrefix("10.0.0.0/8")},
 		&authz.DestinationPort{From: 8080, To: 8081},
 		&authz.ServerName{Pattern: authz.Exact("")},
-		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: regexOf(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?")},
-		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: regexOf(tb, "spiffe://[^/]*/.*")},
+		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://.+/ns/shop/(.+/|)sa/client0(/.+)?")},
+		&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: mustRegex(tb, "spiffe://[^/]*/.*")},
 		&authz.Not{Clause: &authz.Authenticated{Pattern: &suffix}},
 		&authz.Not{Clause: &authz.FilterStateIP{Key: "k", Ranges: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}},
 		&authz.Not{Clause: &authz.Header{Name: "x-n", Test: authz.HeaderInRange, From: 1, To: 2}},
@@ -106,21 +108,21 @@ func everything(tb testing.TB) *authz.PolicySet {
 	}}, Principals: []authz.Clause{authz.Always{}}})
 }
 
-func everythingRequest(tb testing.TB) *authz.Request {
+func allClausesRequest(tb testing.TB) *authz.Request {
 	s, err := structpb.NewStruct(map[string]any{"iss": "i"})
 	if err != nil {
 		tb.Fatal(err)
 	}
-	r := *request
-	r.Headers = &headers{"x-role", []string{"guest", "admin"}}
-	r.Metadata = claims{s}
+	r := *sampleRequest
+	r.Headers = &singleHeader{"x-role", []string{"guest", "admin"}}
+	r.Metadata = claimsMetadata{s}
 	r.Peer = &authz.Peer{URISANs: []string{"spiffe://a"}}
 	return &r
 }
 
 // One set is asked by many goroutines at once; run with -race.
 func TestDecideConcurrently(t *testing.T) {
-	s, r := everything(t), everythingRequest(t)
+	s, r := allClausesSet(t), allClausesRequest(t)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -144,11 +146,11 @@ func BenchmarkDecide(b *testing.B) {
 		set *authz.PolicySet
 		r   *authz.Request
 	}{
-		"get-only":       {getOnly(b), request},
-		"policies-1":     {many(b, 1), request},
-		"policies-100":   {many(b, 100), request},
-		"policies-10000": {many(b, 10_000), request},
-		"everything":     {everything(b), everythingRequest(b)},
+		"get-only":       {allowGetSet(b), sampleRequest},
+		"policies-1":     {numberedPolicySet(b, 1), sampleRequest},
+		"policies-100":   {numberedPolicySet(b, 100), sampleRequest},
+		"policies-10000": {numberedPolicySet(b, 10_000), sampleRequest},
+		"everything":     {allClausesSet(b), allClausesRequest(b)},
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -162,7 +164,7 @@ func BenchmarkDecide(b *testing.B) {
 func BenchmarkPrincipalRegex(b *testing.B) {
 	v := "spiffe://cluster.local/ns/shop/sa/client"
 	for _, expr := range []string{".*/ns/shop/.*", "spiffe://.+/ns/shop/(.+/|)sa/client(/.+)?", "spiffe://[^/]*/ns/shop/.*"} {
-		p := regexOf(b, expr)
+		p := mustRegex(b, expr)
 		b.Run(expr, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {

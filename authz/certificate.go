@@ -10,18 +10,18 @@ import (
 
 // certificate tests the names of the peer's certificate. A peer of whom no name is known may have a certificate without
 // names, or none: that there is one is then possible.
-func (e *evaluation) certificate(c *Certificate, r reading) bool {
+func (e *evaluation) matchCertificate(c *Certificate, r matchMode) bool {
 	peer := e.request.Peer
 	if peer == nil {
 		return false
 	}
 	if c.Names == AnyName {
-		return r == possibly || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
+		return r == possibleMatch || len(peer.URISANs) > 0 || len(peer.DNSSANs) > 0 || peer.Subject != ""
 	}
-	var room [1]string
-	names := peer.names(c.Names, &room)
+	var scratch [1]string
+	names := peer.namesOfKind(c.Names, &scratch)
 	if c.Joined && len(names) > 1 {
-		return e.text(func(b []byte) []byte {
+		return e.matchAppended(func(b []byte) []byte {
 			for i, name := range names {
 				if i > 0 {
 					b = append(b, ',')
@@ -33,7 +33,7 @@ func (e *evaluation) certificate(c *Certificate, r reading) bool {
 	}
 	for _, name := range names {
 		if c.Host != "" {
-			if hostHasName(c.Host, name) {
+			if hostMatchesDNSName(c.Host, name) {
 				return true
 			}
 		} else if c.Pattern.match(name, r) {
@@ -44,22 +44,22 @@ func (e *evaluation) certificate(c *Certificate, r reading) bool {
 }
 
 // names returns those of one kind. An empty subject is none; room is where a subject is put, so that it is not allocated.
-func (p *Peer) names(which CertificateNames, room *[1]string) []string {
+func (p *Peer) namesOfKind(kind CertificateNames, scratch *[1]string) []string {
 	switch {
-	case which == URINames:
+	case kind == URINames:
 		return p.URISANs
-	case which == DNSNames:
+	case kind == DNSNames:
 		return p.DNSSANs
 	case p.Subject != "":
-		room[0] = p.Subject
-		return room[:]
+		scratch[0] = p.Subject
+		return scratch[:]
 	}
 	return nil
 }
 
 // hostHasName compares a host in lower case with a DNS name from a certificate, of which the first label may hold one "*".
 // As in Envoy, letters are compared without case, and an A-label ("xn--…") holds no wildcard.
-func hostHasName(host, name string) bool {
+func hostMatchesDNSName(host, name string) bool {
 	if equalFold(name, host) {
 		return true
 	}
@@ -79,30 +79,30 @@ func equalFold(v, lower string) bool { return len(v) == len(lower) && equalFoldA
 
 // addressText tests the text of an address or of the destination's port. One that is not known possibly matches. An IPv4 address
 // in IPv6 form is read as it is written, and possibly as IPv4: see within.
-func (e *evaluation) addressText(c *AddressText, r reading) bool {
-	if also := e.alsoAddress(c.Of, r); also.IsValid() && e.textOf(also, c, r) {
+func (e *evaluation) matchAddressText(c *AddressText, r matchMode) bool {
+	if also := e.alternateAddress(c.Of, r); also.IsValid() && e.matchFormattedAddress(also, c, r) {
 		return true
 	}
-	return e.textOf(e.address(c.Of), c, r)
+	return e.matchFormattedAddress(e.address(c.Of), c, r)
 }
 
-func (e *evaluation) textOf(addr netip.Addr, c *AddressText, r reading) bool {
+func (e *evaluation) matchFormattedAddress(addr netip.Addr, c *AddressText, r matchMode) bool {
 	addr = addr.WithZone("")
 	if !addr.IsValid() {
-		return r == possibly
+		return r == possibleMatch
 	}
 	if c.Port {
 		port := e.request.Destination.Port()
-		return e.text(func(b []byte) []byte { return strconv.AppendUint(b, uint64(port), 10) }, &c.Pattern, r)
+		return e.matchAppended(func(b []byte) []byte { return strconv.AppendUint(b, uint64(port), 10) }, &c.Pattern, r)
 	}
-	return e.text(addr.AppendTo, &c.Pattern, r) ||
-		r == possibly && addr.Is4In6() && e.text(addr.Unmap().AppendTo, &c.Pattern, r)
+	return e.matchAppended(addr.AppendTo, &c.Pattern, r) ||
+		r == possibleMatch && addr.Is4In6() && e.matchAppended(addr.Unmap().AppendTo, &c.Pattern, r)
 }
 
 // text tests what appendText writes, without making a string of it.
-func (e *evaluation) text(appendText func([]byte) []byte, p *Pattern, r reading) bool {
-	buf := e.set.texts.Get().(*[]byte)
-	defer e.set.texts.Put(buf)
+func (e *evaluation) matchAppended(appendText func([]byte) []byte, p *Pattern, r matchMode) bool {
+	buf := e.set.bufferPool.Get().(*[]byte)
+	defer e.set.bufferPool.Put(buf)
 	b := appendText((*buf)[:0])
 	*buf = b
 	// No copy: the test does not keep the string, and the buffer is not written until it goes back to the pool.
@@ -127,7 +127,7 @@ func (e *evaluation) describeCertificate(c *Certificate) Reason {
 		return x
 	}
 	x.Got = "none"
-	if names := peer.names(c.Names, &[1]string{}); len(names) > 0 {
+	if names := peer.namesOfKind(c.Names, &[1]string{}); len(names) > 0 {
 		x.Got = fmt.Sprintf("%q", names)
 	}
 	return x

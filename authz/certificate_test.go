@@ -6,7 +6,7 @@ import (
 )
 
 // A name of a certificate may hold one wildcard, in its first label, which stands for any part of that label.
-func TestHostHasName(t *testing.T) {
+func TestHostMatchesDNSName(t *testing.T) {
 	for _, c := range []struct {
 		host, name string
 		want       bool
@@ -37,7 +37,7 @@ func TestHostHasName(t *testing.T) {
 		{"a.", "*", false},
 		{"", "", true},
 	} {
-		if got := hostHasName(c.host, c.name); got != c.want {
+		if got := hostMatchesDNSName(c.host, c.name); got != c.want {
 			t.Errorf("host %q, name %q: %v", c.host, c.name, got)
 		}
 	}
@@ -62,20 +62,20 @@ func TestAddressIn(t *testing.T) {
 		{"", four, false, false},
 	} {
 		p := AddressIn(c.rng)
-		if p.match(c.v, certainly) != c.certainly || p.match(c.v, possibly) != c.possibly {
-			t.Errorf("%q in %v: certainly %v, possibly %v", c.v, c.rng, p.match(c.v, certainly), p.match(c.v, possibly))
+		if p.match(c.v, certainMatch) != c.certainly || p.match(c.v, possibleMatch) != c.possibly {
+			t.Errorf("%q in %v: certainly %v, possibly %v", c.v, c.rng, p.match(c.v, certainMatch), p.match(c.v, possibleMatch))
 		}
 	}
 }
 
 // An IPv4 address in IPv6 form has two readings, wherever it is asked about: as it is written, which is Envoy's, and as IPv4.
-func TestMappedAddress(t *testing.T) {
+func TestIPv4MappedAddress(t *testing.T) {
 	mapped := netip.MustParseAddr("::ffff:10.0.0.1")
 	four := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
 	other := []netip.Prefix{netip.MustParsePrefix("11.0.0.0/8")}
 	r := &Request{RemoteIP: mapped, FilterState: mapState{"a": mapped.String(), "with port": "[::ffff:10.0.0.1]:80"}}
 	for _, c := range []struct {
-		what                string
+		name                string
 		clause              Clause
 		certainly, possibly bool
 	}{
@@ -89,15 +89,15 @@ func TestMappedAddress(t *testing.T) {
 		{"text as written", &AddressText{Of: RemoteIP, Pattern: Exact("::ffff:10.0.0.1")}, true, true},
 		{"other text", &AddressText{Of: RemoteIP, Pattern: Prefix("11.")}, false, false},
 	} {
-		e := evaluationOf(r)
-		if e.holds(c.clause, certainly) != c.certainly || e.holds(c.clause, possibly) != c.possibly {
-			t.Errorf("%s: certainly %v, possibly %v", c.what, e.holds(c.clause, certainly), e.holds(c.clause, possibly))
+		e := newTestEvaluation(r)
+		if e.matchClause(c.clause, certainMatch) != c.certainly || e.matchClause(c.clause, possibleMatch) != c.possibly {
+			t.Errorf("%s: certainly %v, possibly %v", c.name, e.matchClause(c.clause, certainMatch), e.matchClause(c.clause, possibleMatch))
 		}
 	}
 }
 
 // What a log rule of an ordered set lets pass, it lets pass like an allow: on certainty.
-func TestOrderedLogNeedsCertainty(t *testing.T) {
+func TestOrderedLogRuleRequiresCertainMatch(t *testing.T) {
 	unknown := &IP{Of: SourceIP, Range: netip.MustParsePrefix("10.0.0.0/8")}
 	set, err := CompileOrdered([]Rule{{Log, Policy{"log", []Clause{unknown}, []Clause{Always{}}}}})
 	if err != nil {

@@ -56,7 +56,7 @@ func (v Verdict) String() string {
 func (c Chain) Decide(r *Request) Verdict {
 	v := Verdict{Decision: Decision{Allowed: true}, Stage: -1}
 	for i := range c {
-		if !v.pass(i, &c[i], r) {
+		if !v.applyStage(i, &c[i], r) {
 			break
 		}
 	}
@@ -64,7 +64,7 @@ func (c Chain) Decide(r *Request) Verdict {
 }
 
 // pass takes a request through one stage, and reports whether it goes on to the next.
-func (v *Verdict) pass(i int, s *Stage, r *Request) bool {
+func (v *Verdict) applyStage(i int, s *Stage, r *Request) bool {
 	if s.Shadow != nil {
 		d := s.Shadow.decide(r)
 		switch {
@@ -126,7 +126,7 @@ func (c Chain) ExplainTop(r *Request, n int) ChainExplanation {
 		}
 		x.Stages = append(x.Stages, s)
 		if reached {
-			reached = x.Verdict.pass(i, &c[i], r)
+			reached = x.Verdict.applyStage(i, &c[i], r)
 		}
 	}
 	return x
@@ -158,16 +158,16 @@ func (x ChainExplanation) String() string {
 			if s.Provider != "" {
 				kind = fmt.Sprintf("CUSTOM rules for provider %q", s.Provider)
 			}
-			fmt.Fprintf(&b, "stage %d%s, %s: %s", i+1, about, kind, indent(s.Shadow.String()))
+			fmt.Fprintf(&b, "stage %d%s, %s: %s", i+1, about, kind, indentContinuation(s.Shadow.String()))
 		}
 		if s.Enforced != nil {
-			fmt.Fprintf(&b, "stage %d%s: %s", i+1, about, indent(s.Enforced.String()))
+			fmt.Fprintf(&b, "stage %d%s: %s", i+1, about, indentContinuation(s.Enforced.String()))
 		}
 	}
 	return b.String()
 }
 
 // indent moves all lines but the first.
-func indent(text string) string {
+func indentContinuation(text string) string {
 	return strings.ReplaceAll(strings.TrimSuffix(text, "\n"), "\n", "\n  ") + "\n"
 }

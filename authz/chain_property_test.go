@@ -10,17 +10,17 @@ import (
 
 // Properties of large sets and of chains of them, so of what an index decides.
 
-func eachTown(t *testing.T, rounds uint64, check func(w town) string) {
+func checkLargeSetProperty(t *testing.T, rounds uint64, check func(w largeSetGenerator) string) {
 	t.Helper()
-	for seed := range tries(rounds) {
-		w := town{world{Rand: rand.New(rand.NewPCG(seed, 4)), repeat: true, vague: true}}
+	for seed := range iterationCount(rounds) {
+		w := largeSetGenerator{generator{Rand: rand.New(rand.NewPCG(seed, 4)), repeatHeaders: true, ambiguousValues: true}}
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
 		}
 	}
 }
 
-func (w town) policies() []Policy {
+func (w largeSetGenerator) policies() []Policy {
 	var all []Policy
 	for _, r := range w.rules() {
 		all = append(all, r.Policy)
@@ -29,24 +29,24 @@ func (w town) policies() []Policy {
 }
 
 // maybe is a set, or none.
-func (w town) maybe(action Action) *PolicySet {
+func (w largeSetGenerator) optionalSet(action Action) *PolicySet {
 	if w.IntN(3) == 0 {
 		return nil
 	}
-	return compiled(action, w.policies()...)
+	return mustCompileSet(action, w.policies()...)
 }
 
 // chain has every kind of stage that istiod makes: CUSTOM, AUDIT, DENY and ALLOW, the last two with dry runs.
-func (w town) chain() Chain {
+func (w largeSetGenerator) chain() Chain {
 	c := Chain{
-		{Shadow: w.maybe(Deny), Provider: "p"}, {Enforced: w.maybe(Log)},
-		{Shadow: w.maybe(Deny), Enforced: w.maybe(Deny)}, {Shadow: w.maybe(Allow), Enforced: w.maybe(Allow)},
+		{Shadow: w.optionalSet(Deny), Provider: "p"}, {Enforced: w.optionalSet(Log)},
+		{Shadow: w.optionalSet(Deny), Enforced: w.optionalSet(Deny)}, {Shadow: w.optionalSet(Allow), Enforced: w.optionalSet(Allow)},
 	}
 	return c[w.IntN(2):]
 }
 
 func TestChainExplainAgreesWithDecide(t *testing.T) {
-	eachTown(t, 200, func(w town) string {
+	checkLargeSetProperty(t, 200, func(w largeSetGenerator) string {
 		c, r := w.chain(), w.request()
 		v, n := c.Decide(r), w.IntN(4)
 		x, top := c.Explain(r), c.ExplainTop(r, n)
@@ -87,18 +87,18 @@ func hasPolicy(list []PolicyExplanation, x PolicyExplanation) bool {
 }
 
 // One more DENY policy never lets more pass; one more ALLOW policy never less, unless it is the first.
-func TestMorePoliciesInChains(t *testing.T) {
+func TestAddingPoliciesToChainIsMonotonic(t *testing.T) {
 	first := 0
-	eachTown(t, 500, func(w town) string {
+	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
 		deny, allow, r := w.policies(), w.policies(), w.request()
 		if w.IntN(4) == 0 {
 			allow = nil // which chance makes rarely
 		}
-		more := Policy{"more", w.side(), w.side()}
+		more := Policy{"more", w.clauseList(), w.clauseList()}
 		chain := func(deny, allow []Policy) Chain {
-			c := Chain{{Enforced: compiled(Deny, deny...)}}
+			c := Chain{{Enforced: mustCompileSet(Deny, deny...)}}
 			if len(allow) > 0 { // istiod sends no ALLOW stage without policies
-				c = append(c, Stage{Enforced: compiled(Allow, allow...)})
+				c = append(c, Stage{Enforced: mustCompileSet(Allow, allow...)})
 			}
 			return c
 		}
@@ -123,8 +123,8 @@ func TestMorePoliciesInChains(t *testing.T) {
 }
 
 // What is only watched changes no verdict.
-func TestShadowsDecideNothing(t *testing.T) {
-	eachTown(t, 500, func(w town) string {
+func TestShadowPoliciesDoNotAffectDecision(t *testing.T) {
+	checkLargeSetProperty(t, 500, func(w largeSetGenerator) string {
 		c, r := w.chain(), w.request()
 		bare := slices.Clone(c)
 		for i := range bare {

@@ -4,7 +4,7 @@ import "net/netip"
 
 // Clause is one condition of a policy: a tree of [And], [Or] and [Not] over the attributes below. The set of clauses
 // is closed, so that the evaluator and every index know them all.
-type Clause interface{ clause() }
+type Clause interface{ isClause() }
 
 // And holds when all of its clauses hold; an empty And holds.
 type And []Clause
@@ -40,9 +40,9 @@ type Header struct {
 	// has to match as well as each of them.
 	Joined bool
 
-	single  bool     // set by Compile for a pseudo-header, which has one value at most
-	oneLine bool     // set by Compile: see OneLine
-	anyCase *Pattern // set by Compile for a host: see Pattern.anyCase
+	singleValued  bool     // set by Compile for a pseudo-header, which has one value at most
+	coalesced     bool     // set by Compile: see OneLine
+	foldedPattern *Pattern // set by Compile for a host: see Pattern.anyCase
 }
 
 // HeaderTest is the kind of test that a [Header] makes.
@@ -144,19 +144,19 @@ type MetadataIs struct {
 	Invert bool // turns the result around, absent values included; but a connection, which has no route, never matches by RouteMetadata
 }
 
-func (And) clause()              {}
-func (Or) clause()               {}
-func (*Not) clause()             {}
-func (Always) clause()           {}
-func (*Header) clause()          {}
-func (*Path) clause()            {}
-func (*URITemplate) clause()     {}
-func (*IP) clause()              {}
-func (*DestinationPort) clause() {}
-func (*AddressText) clause()     {}
-func (*ServerName) clause()      {}
-func (*Authenticated) clause()   {}
-func (*Certificate) clause()     {}
-func (*FilterStateIs) clause()   {}
-func (*FilterStateIP) clause()   {}
-func (*MetadataIs) clause()      {}
+func (And) isClause()              {}
+func (Or) isClause()               {}
+func (*Not) isClause()             {}
+func (Always) isClause()           {}
+func (*Header) isClause()          {}
+func (*Path) isClause()            {}
+func (*URITemplate) isClause()     {}
+func (*IP) isClause()              {}
+func (*DestinationPort) isClause() {}
+func (*AddressText) isClause()     {}
+func (*ServerName) isClause()      {}
+func (*Authenticated) isClause()   {}
+func (*Certificate) isClause()     {}
+func (*FilterStateIs) isClause()   {}
+func (*FilterStateIP) isClause()   {}
+func (*MetadataIs) isClause()      {}

@@ -50,7 +50,7 @@ func (d Decision) String() string {
 
 // details renders a denial as Envoy does: white space in the policy's name becomes "_", so that a log line keeps its
 // columns, and a denial for want of a match names "none".
-func details(policy string) string {
+func denialDetails(policy string) string {
 	if policy == "" {
 		policy = "none"
 	}

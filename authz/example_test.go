@@ -34,7 +34,7 @@ func Example() {
 	}
 	r := &authz.Request{
 		HTTP: true, Method: "GET", Path: "/products/7?full=1",
-		FilterState: state("spiffe://cluster.local/ns/shop/sa/web"),
+		FilterState: principalState("spiffe://cluster.local/ns/shop/sa/web"),
 	}
 	d := set.Decide(r)
 	fmt.Println(d.Allowed, d.Source.Namespace, d.Source.Name, d.Source.Rule)
@@ -78,11 +78,11 @@ spec: {rules: [{to: [{operation: {methods: [GET]}}]}]}
 	cart := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "two apples") })
 	server := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(cart, policies))
 	defer server.Close()
-	for _, ask := range []func() (*http.Response, error){
+	for _, send := range []func() (*http.Response, error){
 		func() (*http.Response, error) { return http.Get(server.URL + "/cart") },
 		func() (*http.Response, error) { return http.Post(server.URL+"/cart", "text/plain", nil) },
 	} {
-		response, err := ask()
+		response, err := send()
 		if err != nil {
 			fmt.Println(err)
 			return
@@ -96,14 +96,14 @@ spec: {rules: [{to: [{operation: {methods: [GET]}}]}]}
 }
 
 // rule is a policy of one permission and one principal, under the name that istiod gives it.
-func rule(name string, permission, principal authz.Clause) authz.Policy {
+func namedPolicy(name string, permission, principal authz.Clause) authz.Policy {
 	return authz.Policy{
 		Name:        "ns[shop]-policy[" + name + "]-rule[0]",
 		Permissions: []authz.Clause{permission}, Principals: []authz.Clause{principal},
 	}
 }
 
-func compile(action authz.Action, policies ...authz.Policy) *authz.PolicySet {
+func compileSet(action authz.Action, policies ...authz.Policy) *authz.PolicySet {
 	set, err := authz.Compile(action, policies)
 	if err != nil {
 		panic(err)
@@ -118,15 +118,15 @@ func ExampleChain() {
 	web := &authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Exact("spiffe://cluster.local/ns/shop/sa/web")}
 	under := func(prefix string) authz.Clause { return &authz.Path{Pattern: authz.Prefix(prefix)} }
 	chain := authz.Chain{
-		{Shadow: compile(authz.Deny, rule("login", under("/account"), anyone)), Provider: "oauth2-proxy"},
-		{Enforced: compile(authz.Log, rule("trail", under("/account"), anyone))},
-		{Enforced: compile(authz.Deny, rule("no-admin", under("/admin"), anyone))},
+		{Shadow: compileSet(authz.Deny, namedPolicy("login", under("/account"), anyone)), Provider: "oauth2-proxy"},
+		{Enforced: compileSet(authz.Log, namedPolicy("trail", under("/account"), anyone))},
+		{Enforced: compileSet(authz.Deny, namedPolicy("no-admin", under("/admin"), anyone))},
 		{
-			Enforced: compile(authz.Allow, rule("from-web", anyone, web)),
-			Shadow:   compile(authz.Allow, rule("products-only", under("/products"), web)), // tried with istio.io/dry-run
+			Enforced: compileSet(authz.Allow, namedPolicy("from-web", anyone, web)),
+			Shadow:   compileSet(authz.Allow, namedPolicy("products-only", under("/products"), web)), // tried with istio.io/dry-run
 		},
 	}
-	r := &authz.Request{HTTP: true, Method: "GET", FilterState: state("spiffe://cluster.local/ns/shop/sa/web")}
+	r := &authz.Request{HTTP: true, Method: "GET", FilterState: principalState("spiffe://cluster.local/ns/shop/sa/web")}
 	for _, r.Path = range []string{"/admin/users", "/account/7"} {
 		v := chain.Decide(r)
 		fmt.Println(r.Path, "allowed:", v.Allowed, "by", v.Policy)
@@ -151,8 +151,8 @@ func ExampleChain() {
 // An explanation prints as text: who decided, and why the others did not.
 func ExampleChain_Explain() {
 	chain := authz.Chain{
-		{Enforced: compile(authz.Deny, rule("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))},
-		{Enforced: compile(authz.Allow, rule("read", &authz.Header{Name: ":method", Pattern: authz.Exact("GET")}, authz.Always{}))},
+		{Enforced: compileSet(authz.Deny, namedPolicy("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))},
+		{Enforced: compileSet(authz.Allow, namedPolicy("read", &authz.Header{Name: ":method", Pattern: authz.Exact("GET")}, authz.Always{}))},
 	}
 	fmt.Println(chain.Explain(&authz.Request{HTTP: true, Method: "POST", Path: "/cart"}))
 	// Output:
@@ -169,7 +169,7 @@ func ExampleChain_Explain() {
 func ExamplePolicySet_ExplainTop() {
 	var policies []authz.Policy
 	for i := range 10_000 {
-		policies = append(policies, rule(fmt.Sprintf("team%04d", i),
+		policies = append(policies, namedPolicy(fmt.Sprintf("team%04d", i),
 			authz.And{
 				&authz.Header{Name: ":method", Pattern: authz.Exact("GET")},
 				&authz.Path{Pattern: authz.Prefix(fmt.Sprintf("/team%04d/", i))},
@@ -177,9 +177,9 @@ func ExamplePolicySet_ExplainTop() {
 			&authz.FilterStateIs{Key: authz.PeerPrincipal, Pattern: authz.Exact(fmt.Sprintf("spiffe://cluster.local/ns/team%04d/sa/web", i))},
 		))
 	}
-	set := compile(authz.Allow, policies...)
+	set := compileSet(authz.Allow, policies...)
 	fmt.Print(set.ExplainTop(&authz.Request{
-		HTTP: true, Method: "POST", Path: "/team0042/x", FilterState: state("spiffe://cluster.local/ns/team0042/sa/web"),
+		HTTP: true, Method: "POST", Path: "/team0042/x", FilterState: principalState("spiffe://cluster.local/ns/team0042/sa/web"),
 	}, 1))
 	// Output:
 	// denied by ALLOW set: no policy matched
@@ -190,7 +190,7 @@ func ExamplePolicySet_ExplainTop() {
 
 // An explanation as JSON, for other programs.
 func ExampleExplanation() {
-	set := compile(authz.Deny, rule("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))
+	set := compileSet(authz.Deny, namedPolicy("no-admin", &authz.Path{Pattern: authz.Prefix("/admin")}, authz.Always{}))
 	out := json.NewEncoder(os.Stdout)
 	out.SetIndent("", "  ")
 	if err := out.Encode(set.Explain(&authz.Request{HTTP: true, Method: "GET", Path: "/admin?x"})); err != nil {

@@ -71,21 +71,21 @@ func (r Reason) String() string {
 }
 
 // hopeless is further than any rule that some request matches.
-const hopeless = 1 << 20
+const unmatchableDistance = 1 << 20
 
 // distance is how many clauses had to come out otherwise.
-func distance(reasons []Reason) int {
+func matchDistance(reasons []Reason) int {
 	n := 0
 	for _, r := range reasons {
 		if r.AnyOf == nil {
 			if n++; r.Attribute == "any" { // no request can match: whatever else is there comes nearer
-				n += hopeless
+				n += unmatchableDistance
 			}
 			continue
 		}
 		least := math.MaxInt32
 		for _, alternative := range r.AnyOf {
-			least = min(least, distance(alternative))
+			least = min(least, matchDistance(alternative))
 		}
 		n += least
 	}
@@ -102,62 +102,62 @@ func (s *PolicySet) ExplainTop(r *Request, n int) Explanation {
 	if s == nil {
 		return Explanation{Decision: Decision{Allowed: true}, Nearest: -1}
 	}
-	first := s.first(r)
-	x := Explanation{Decision: s.onMiss, Nearest: -1}
+	first := s.firstMatch(r)
+	x := Explanation{Decision: s.defaultDecision, Nearest: -1}
 	if first < len(s.policies) {
-		x.Decision = s.policies[first].onMatch
+		x.Decision = s.policies[first].matchDecision
 	}
-	e := s.evaluate(r)
+	e := s.newEvaluation(r)
 	defer e.release()
-	top, nearest := e.top(s.policies, first, n)
+	top, nearest := e.selectTopPolicies(s.policies, first, n)
 	for _, at := range top {
 		if at == nearest {
 			x.Nearest = len(x.Policies)
 		}
-		x.Policies = append(x.Policies, e.explain(&s.policies[at]))
+		x.Policies = append(x.Policies, e.explainPolicy(&s.policies[at]))
 	}
 	x.Omitted = len(s.policies) - len(top)
-	x.Values = e.values(s.policies, top)
+	x.Values = e.testedValues(s.policies, top)
 	return x
 }
 
 // top chooses policies to explain, in their order. It also says which is the nearest, -1 if the first is one that matches.
-func (e *evaluation) top(policies []policy, first, n int) (top []int, nearest int) {
-	type place struct{ at, distance int }
-	places := make([]place, len(policies))
+func (e *evaluation) selectTopPolicies(policies []compiledPolicy, first, n int) (top []int, nearest int) {
+	type rankedPolicy struct{ at, distance int }
+	ranked := make([]rankedPolicy, len(policies))
 	for i := range policies {
-		places[i] = place{at: i}
+		ranked[i] = rankedPolicy{at: i}
 		switch p := &policies[i]; {
 		case i == first:
-			places[i].distance = -1
-		case !e.matches(p):
-			places[i].distance = 1 + distance(e.blame(And{p.permissions, p.principals}, p.reading, true))
+			ranked[i].distance = -1
+		case !e.matchPolicy(p):
+			ranked[i].distance = 1 + matchDistance(e.mismatchReasons(And{p.permissions, p.principals}, p.mode, true))
 		}
 	}
-	slices.SortStableFunc(places, func(a, b place) int { return cmp.Compare(a.distance, b.distance) })
+	slices.SortStableFunc(ranked, func(a, b rankedPolicy) int { return cmp.Compare(a.distance, b.distance) })
 	nearest = -1
-	if first == len(policies) && len(places) > 0 {
-		nearest = places[0].at
+	if first == len(policies) && len(ranked) > 0 {
+		nearest = ranked[0].at
 	}
-	for _, p := range places[:min(max(n, 0), len(places))] {
+	for _, p := range ranked[:min(max(n, 0), len(ranked))] {
 		top = append(top, p.at)
 	}
 	slices.Sort(top)
 	return top, nearest
 }
 
-func (e *evaluation) explain(p *policy) PolicyExplanation {
-	x := PolicyExplanation{Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action, Matched: e.matches(p)}
+func (e *evaluation) explainPolicy(p *compiledPolicy) PolicyExplanation {
+	x := PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: e.matchPolicy(p)}
 	if whole := (And{p.permissions, p.principals}); x.Matched {
-		x.Reasons = e.evidence(whole, p.reading, true)
+		x.Reasons = e.resultReasons(whole, p.mode, true)
 	} else {
-		x.Reasons = e.blame(whole, p.reading, true)
+		x.Reasons = e.mismatchReasons(whole, p.mode, true)
 	}
 	return x
 }
 
 // values lists every attribute that some of the policies ask about, once.
-func (e *evaluation) values(policies []policy, some []int) []Value {
+func (e *evaluation) testedValues(policies []compiledPolicy, selected []int) []Value {
 	var all []Value
 	seen := map[string]bool{}
 	var walk func(Clause)
@@ -177,13 +177,13 @@ func (e *evaluation) values(policies []policy, some []int) []Value {
 			walk(c.Clause)
 		case Always:
 		default:
-			if r := e.describe(c); !seen[r.Attribute] {
+			if r := e.describeLeaf(c); !seen[r.Attribute] {
 				seen[r.Attribute] = true
 				all = append(all, Value{r.Attribute, r.Got})
 			}
 		}
 	}
-	for _, i := range some {
+	for _, i := range selected {
 		walk(policies[i].permissions)
 		walk(policies[i].principals)
 	}

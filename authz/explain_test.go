@@ -8,19 +8,19 @@ import (
 )
 
 // wants asks for the value 1 in a header.
-func wants(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
+func headerIsOne(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
 
 // wantsAny is a choice of the headers 0 to n-1.
-func wantsAny(n int) Or {
+func anyHeaderIsOne(n int) Or {
 	var all Or
 	for i := range n {
-		all = append(all, wants(fmt.Sprint(i)))
+		all = append(all, headerIsOne(fmt.Sprint(i)))
 	}
 	return all
 }
 
 // having is a GET that has what wants asks for.
-func having(names ...string) *Request {
+func requestWithHeaders(names ...string) *Request {
 	h := mapHeaders{}
 	for _, name := range names {
 		h[name] = []string{"1"}
@@ -31,89 +31,89 @@ func having(names ...string) *Request {
 func methodIs(name string) Clause { return &Header{Name: ":method", Pattern: Exact(name)} }
 
 // Of a policy that matched, the reasons are what made it match; of another, what has to change.
-func TestReasonsOfPolicies(t *testing.T) {
-	a, b, c, d := wants("a"), wants("b"), wants("c"), wants("d")
+func TestExplainPolicyReasons(t *testing.T) {
+	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
 	var methods Or
-	for i := range minParts {
+	for i := range minIndexedAlternatives {
 		methods = append(methods, methodIs(fmt.Sprint(i)))
 	}
 	for _, row := range []struct {
-		what    string
+		name    string
 		clause  Clause
 		request *Request
 		want    string
 	}{
-		{"what holds for all has no reason", Always{}, having(), ``},
-		{"all of an And", And{a, b}, having("a", "b"), `
+		{"what holds for all has no reason", Always{}, requestWithHeaders(), ``},
+		{"all of an And", And{a, b}, requestWithHeaders("a", "b"), `
 header a: "1" matches "1"
 header b: "1" matches "1"`},
-		{"the first of an Or that holds", Or{a, b, c}, having("b", "c"), `
+		{"the first of an Or that holds", Or{a, b, c}, requestWithHeaders("b", "c"), `
 header b: "1" matches "1"`},
-		{"… of a long one too", wantsAny(minParts), having("3", "4"), `
+		{"… of a long one too", anyHeaderIsOne(minIndexedAlternatives), requestWithHeaders("3", "4"), `
 header 3: "1" matches "1"`},
-		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, having("a"), `
+		{"the first of an And that fails, below Not", &Not{And{a, b, c}}, requestWithHeaders("a"), `
 header b: absent matches not "1"`},
-		{"all of an Or, below Not", &Not{Or{methodIs("PUT"), methodIs("POST"), a}}, having(), `
+		{"all of an Or, below Not", &Not{Or{methodIs("PUT"), methodIs("POST"), a}}, requestWithHeaders(), `
 header :method: "GET" matches not "PUT" and not "POST"
 header a: absent matches not "1"`},
 
-		{"what fails of an And", And{a, b, c}, having("b"), `
+		{"what fails of an And", And{a, b, c}, requestWithHeaders("b"), `
 header a: expected "1", got absent
 header c: expected "1", got absent`},
-		{"one attribute is one reason", And{methodIs("PUT"), a, methodIs("POST")}, having(), `
+		{"one attribute is one reason", And{methodIs("PUT"), a, methodIs("POST")}, requestWithHeaders(), `
 header :method: expected "PUT" and "POST", got "GET"
 header a: expected "1", got absent`},
-		{"the same clause twice", And{a, b, b}, having(), `
+		{"the same clause twice", And{a, b, b}, requestWithHeaders(), `
 header a: expected "1", got absent
 header b: expected "1", got absent`},
-		{"a choice of values", Or{methodIs("PUT"), methodIs("POST"), methodIs("HEAD")}, having(), `
+		{"a choice of values", Or{methodIs("PUT"), methodIs("POST"), methodIs("HEAD")}, requestWithHeaders(), `
 header :method: expected "PUT" or "POST" or "HEAD", got "GET"`},
-		{"… a long one", methods, having(), `
+		{"… a long one", methods, requestWithHeaders(), `
 header :method: expected "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9", got "GET"`},
-		{"what holds of an Or, below Not", &Not{Or{a, b, c}}, having("a", "c"), `
+		{"what holds of an Or, below Not", &Not{Or{a, b, c}}, requestWithHeaders("a", "c"), `
 header a: expected not "1", got "1"
 header c: expected not "1", got "1"`},
-		{"any of an And, below Not", &Not{And{a, b}}, having("a", "b"), `
+		{"any of an And, below Not", &Not{And{a, b}}, requestWithHeaders("a", "b"), `
 one of the following:
 - header a: expected not "1", got "1"
 - header b: expected not "1", got "1"`},
-		{"two choices stay apart", And{Or{a, b}, Or{c, d}}, having(), `
+		{"two choices stay apart", And{Or{a, b}, Or{c, d}}, requestWithHeaders(), `
 one of the following:
 - header a: expected "1", got absent
 - header b: expected "1", got absent
 one of the following:
 - header c: expected "1", got absent
 - header d: expected "1", got absent`},
-		{"a choice in a choice", Or{d, And{a, Or{b, c}}}, having(), `
+		{"a choice in a choice", Or{d, And{a, Or{b, c}}}, requestWithHeaders(), `
 one of the following:
 - header a: expected "1", got absent
   one of the following:
   - header b: expected "1", got absent
   - header c: expected "1", got absent
 - header d: expected "1", got absent`},
-		{"… with nothing beside it", Or{Or{a, b}, c}, having(), `
+		{"… with nothing beside it", Or{Or{a, b}, c}, requestWithHeaders(), `
 one of the following:
 - one of the following:
   - header a: expected "1", got absent
   - header b: expected "1", got absent
 - header c: expected "1", got absent`},
 	} {
-		lines := strings.Split(strings.TrimSuffix(compiled(Allow, asks("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
+		lines := strings.Split(strings.TrimSuffix(mustCompileSet(Allow, policyWith("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
 		for _, line := range lines[2:] { // after the verdict and the policy
 			got += "\n" + strings.TrimPrefix(line, "    ")
 		}
 		if got != row.want {
-			t.Errorf("%s:%s\nwant%s", row.what, got, row.want)
+			t.Errorf("%s:%s\nwant%s", row.name, got, row.want)
 		}
 	}
 }
 
 // The nearest policy is the first of those that the fewest clauses kept from matching. Of a choice the best alternative counts.
 func TestNearestPolicy(t *testing.T) {
-	a, b, c, d := wants("a"), wants("b"), wants("c"), wants("d")
+	a, b, c, d := headerIsOne("a"), headerIsOne("b"), headerIsOne("c"), headerIsOne("d")
 	for _, row := range []struct {
-		what          string
+		name          string
 		first, second Clause
 		want          int
 	}{
@@ -124,36 +124,36 @@ func TestNearestPolicy(t *testing.T) {
 		{"… or as many as its best alternative", Or{And{a, b}, And{c, d}}, a, 1},
 		{"what no request can match is furthest", &Not{Always{}}, And{a, b, c, d}, 1},
 	} {
-		s := compiled(Allow, asks("0", row.first), asks("1", row.second))
-		if got := s.Explain(having()).Nearest; got != row.want {
-			t.Errorf("%s: Explain says %d", row.what, got)
+		s := mustCompileSet(Allow, policyWith("0", row.first), policyWith("1", row.second))
+		if got := s.Explain(requestWithHeaders()).Nearest; got != row.want {
+			t.Errorf("%s: Explain says %d", row.name, got)
 		}
-		if got := s.Why(having(), 100).Policy.Policy; got != fmt.Sprint(row.want) {
-			t.Errorf("%s: Why says %s", row.what, got)
+		if got := s.Why(requestWithHeaders(), 100).Policy.Policy; got != fmt.Sprint(row.want) {
+			t.Errorf("%s: Why says %s", row.name, got)
 		}
 	}
-	if got := compiled(Allow, asks("p", a)).Explain(having()).Nearest; got != 0 {
+	if got := mustCompileSet(Allow, policyWith("p", a)).Explain(requestWithHeaders()).Nearest; got != 0 {
 		t.Errorf("the only policy: Explain says %d", got)
 	}
 }
 
 // ExplainTop keeps the policy that decided, then the others that match, then the nearest, and lists them in the set's order.
-func TestTopPolicies(t *testing.T) {
-	s := compiled(Allow, asks("p", wants("a"), wants("b")), asks("q", wants("c")), asks("r", wants("d")), asks("s", wants("e")))
+func TestExplainTopSelection(t *testing.T) {
+	s := mustCompileSet(Allow, policyWith("p", headerIsOne("a"), headerIsOne("b")), policyWith("q", headerIsOne("c")), policyWith("r", headerIsOne("d")), policyWith("s", headerIsOne("e")))
 	for _, c := range []struct {
 		request *Request
 		n       int
 		want    string
 		nearest int
 	}{
-		{having(), -1, "", -1},
-		{having(), 0, "", -1},
-		{having(), 1, "q", 0},
-		{having(), 3, "qrs", 0},
-		{having(), 9, "pqrs", 1},
-		{having("d", "e"), 1, "r", -1},
-		{having("d", "e"), 2, "rs", -1},
-		{having("d", "e"), 3, "qrs", -1},
+		{requestWithHeaders(), -1, "", -1},
+		{requestWithHeaders(), 0, "", -1},
+		{requestWithHeaders(), 1, "q", 0},
+		{requestWithHeaders(), 3, "qrs", 0},
+		{requestWithHeaders(), 9, "pqrs", 1},
+		{requestWithHeaders("d", "e"), 1, "r", -1},
+		{requestWithHeaders("d", "e"), 2, "rs", -1},
+		{requestWithHeaders("d", "e"), 3, "qrs", -1},
 	} {
 		x, got := s.ExplainTop(c.request, c.n), ""
 		for _, p := range x.Policies {
@@ -166,24 +166,24 @@ func TestTopPolicies(t *testing.T) {
 }
 
 // Values has each attribute once, wherever a policy asks for it.
-func TestValuesOfAnExplanation(t *testing.T) {
+func TestExplanationValues(t *testing.T) {
 	var paths Or
-	for i := range minParts {
+	for i := range minIndexedAlternatives {
 		paths = append(paths, &Path{Exact(fmt.Sprint("/", i))})
 	}
-	s := compiled(Allow,
-		Policy{"p", []Clause{And{wants("a"), &Not{wants("b")}}, wants("a")}, []Clause{wants("c")}},
-		asks("q", paths),
+	s := mustCompileSet(Allow,
+		Policy{"p", []Clause{And{headerIsOne("a"), &Not{headerIsOne("b")}}, headerIsOne("a")}, []Clause{headerIsOne("c")}},
+		policyWith("q", paths),
 	)
 	want := []Value{{"header a", `"1"`}, {"header b", "absent"}, {"header c", "absent"}, {"path", `"/"`}}
-	if got := s.Explain(having("a")).Values; !reflect.DeepEqual(got, want) {
+	if got := s.Explain(requestWithHeaders("a")).Values; !reflect.DeepEqual(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
 
-func TestExplanationsAsText(t *testing.T) {
-	p, q := asks("p", wants("a")), asks("q", wants("b"))
-	nameless, err := CompileOrdered([]Rule{{Deny, asks("", Always{})}})
+func TestExplanationString(t *testing.T) {
+	p, q := policyWith("p", headerIsOne("a")), policyWith("q", headerIsOne("b"))
+	nameless, err := CompileOrdered([]Rule{{Deny, policyWith("", Always{})}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -191,35 +191,35 @@ func TestExplanationsAsText(t *testing.T) {
 		explanation fmt.Stringer
 		want        string
 	}{
-		{compiled(Allow).Explain(having()), `
+		{mustCompileSet(Allow).Explain(requestWithHeaders()), `
 denied by ALLOW set: no policy matched`},
-		{compiled(Deny).Explain(having()), `
+		{mustCompileSet(Deny).Explain(requestWithHeaders()), `
 allowed by DENY set: no policy matched`},
-		{compiled(Allow, p, q).Explain(having("b")), `
+		{mustCompileSet(Allow, p, q).Explain(requestWithHeaders("b")), `
 allowed by ALLOW set: policy q matched
   p did not match
     header a: expected "1", got absent
   q matched
     header b: "1" matches "1"`},
-		{compiled(Allow, p, q).Explain(having()), `
+		{mustCompileSet(Allow, p, q).Explain(requestWithHeaders()), `
 denied by ALLOW set: no policy matched
   p did not match (closest)
     header a: expected "1", got absent
   q did not match
     header b: expected "1", got absent`},
-		{compiled(Log, p, q).ExplainTop(having(), 1), `
+		{mustCompileSet(Log, p, q).ExplainTop(requestWithHeaders(), 1), `
 allowed by LOG set: no policy matched
   p did not match (closest)
     header a: expected "1", got absent
   and 1 more`},
-		{nameless.Explain(having()), `
+		{nameless.Explain(requestWithHeaders()), `
 denied by DENY set: no policy matched
   an unnamed DENY policy matched`},
 		{Chain{
-			{Shadow: compiled(Deny), Provider: "opa"},
-			{Enforced: compiled(Deny, asks("all", Always{}))},
-			{Shadow: compiled(Allow), Enforced: compiled(Allow)},
-		}.Explain(having()), `
+			{Shadow: mustCompileSet(Deny), Provider: "opa"},
+			{Enforced: mustCompileSet(Deny, policyWith("all", Always{}))},
+			{Shadow: mustCompileSet(Allow), Enforced: mustCompileSet(Allow)},
+		}.Explain(requestWithHeaders()), `
 denied by all
 stage 1, CUSTOM rules for provider "opa": allowed by DENY set: no policy matched
 stage 2: denied by DENY set: policy all matched

@@ -43,15 +43,15 @@ func (g *glob) match(v string) bool {
 const maxGlobs = 8
 
 // globsOf reads an expression as globs, or reports that it is of another form. Each of its characters stands for a byte.
-func globsOf(expr string) ([]glob, bool) {
-	if g, ok := plainGlob(expr); ok {
+func regexToGlobs(expr string) ([]glob, bool) {
+	if g, ok := parseSimpleGlob(expr); ok {
 		return []glob{g}, true
 	}
 	re, err := syntax.Parse(expr, syntax.Perl)
 	if err != nil {
 		return nil, false
 	}
-	alternatives, ok := alternativesOf(re)
+	alternatives, ok := expandAlternatives(re)
 	if !ok {
 		return nil, false
 	}
@@ -63,53 +63,53 @@ func globsOf(expr string) ([]glob, bool) {
 }
 
 // token is a literal, or a gap of at least min characters.
-type token struct {
-	literal string
-	gap     bool
-	min     int
+type globToken struct {
+	literal   string
+	isGap     bool
+	minLength int
 }
 
 // alternativesOf lists the token sequences that an expression stands for.
-func alternativesOf(re *syntax.Regexp) ([][]token, bool) {
+func expandAlternatives(re *syntax.Regexp) ([][]globToken, bool) {
 	switch re.Op {
 	case syntax.OpEmptyMatch:
-		return [][]token{nil}, true
+		return [][]globToken{nil}, true
 	case syntax.OpLiteral:
 		if re.Flags&syntax.FoldCase != 0 || slices.Contains(re.Rune, '\n') {
 			return nil, false
 		}
-		return [][]token{{{literal: bytesOf(string(re.Rune))}}}, true
+		return [][]globToken{{{literal: runesToBytes(string(re.Rune))}}}, true
 	case syntax.OpStar, syntax.OpPlus:
 		if re.Sub[0].Op != syntax.OpAnyCharNotNL {
 			return nil, false
 		}
-		t := token{gap: true}
+		t := globToken{isGap: true}
 		if re.Op == syntax.OpPlus {
-			t.min = 1
+			t.minLength = 1
 		}
-		return [][]token{{t}}, true
+		return [][]globToken{{t}}, true
 	case syntax.OpCapture:
-		return alternativesOf(re.Sub[0])
+		return expandAlternatives(re.Sub[0])
 	case syntax.OpQuest:
-		with, ok := alternativesOf(re.Sub[0])
+		with, ok := expandAlternatives(re.Sub[0])
 		return append(with, nil), ok && len(with) < maxGlobs
 	case syntax.OpAlternate:
-		var all [][]token
+		var all [][]globToken
 		for _, sub := range re.Sub {
-			some, ok := alternativesOf(sub)
+			some, ok := expandAlternatives(sub)
 			if all = append(all, some...); !ok || len(all) > maxGlobs {
 				return nil, false
 			}
 		}
 		return all, true
 	case syntax.OpConcat:
-		all := [][]token{nil}
+		all := [][]globToken{nil}
 		for _, sub := range re.Sub {
-			tails, ok := alternativesOf(sub)
+			tails, ok := expandAlternatives(sub)
 			if !ok || len(all)*len(tails) > maxGlobs {
 				return nil, false
 			}
-			all = product(all, tails)
+			all = crossProduct(all, tails)
 		}
 		return all, true
 	}
@@ -118,7 +118,7 @@ func alternativesOf(re *syntax.Regexp) ([][]token, bool) {
 
 // plainGlob reads an expression of literals and .* without parsing it: the form in which istiod asks for a namespace, of which a
 // set may hold a hundred thousand.
-func plainGlob(expr string) (glob, bool) {
+func parseSimpleGlob(expr string) (glob, bool) {
 	literals := strings.Split(expr, ".*")
 	for i, literal := range literals {
 		if strings.ContainsAny(literal, "\\.+*?()|[]{}^$\n") {
@@ -127,13 +127,13 @@ func plainGlob(expr string) (glob, bool) {
 		if literal == "" && i > 0 && i < len(literals)-1 {
 			return glob{}, false // two gaps are one: newGlob knows
 		}
-		literals[i] = bytesOf(literal)
+		literals[i] = runesToBytes(literal)
 	}
 	return glob{literals, make([]int, len(literals)-1)}, true
 }
 
-func product(heads, tails [][]token) [][]token {
-	var all [][]token
+func crossProduct(heads, tails [][]globToken) [][]globToken {
+	var all [][]globToken
 	for _, head := range heads {
 		for _, tail := range tails {
 			all = append(all, slices.Concat(head, tail))
@@ -143,19 +143,19 @@ func product(heads, tails [][]token) [][]token {
 }
 
 // newGlob joins neighbouring literals and neighbouring gaps.
-func newGlob(tokens []token) glob {
+func newGlob(tokens []globToken) glob {
 	g := glob{literals: []string{""}}
 	afterGap := false
 	for _, t := range tokens {
 		last := len(g.literals) - 1
 		switch {
-		case !t.gap:
+		case !t.isGap:
 			g.literals[last] += t.literal
 			afterGap = afterGap && t.literal == ""
 		case afterGap:
-			g.gaps[last-1] += t.min
+			g.gaps[last-1] += t.minLength
 		default:
-			g.literals, g.gaps = append(g.literals, ""), append(g.gaps, t.min)
+			g.literals, g.gaps = append(g.literals, ""), append(g.gaps, t.minLength)
 			afterGap = true
 		}
 	}

@@ -3,61 +3,61 @@ package authz
 import "strings"
 
 // header tests a header that may have been sent any number of times.
-func (e *evaluation) header(h *Header, r reading) bool {
-	first, ok := e.lineOf(h.Name, 0)
+func (e *evaluation) matchHeader(h *Header, r matchMode) bool {
+	first, ok := e.headerLine(h.Name, 0)
 	if h.Test == HeaderPresent {
-		there := ok || h.MissingIsEmpty
-		return (there == h.Present) != h.Invert
+		present := ok || h.MissingIsEmpty
+		return (present == h.Present) != h.Invert
 	}
 	if !ok {
 		// first is "" then
-		return h.MissingIsEmpty && h.value(first, r)
+		return h.MissingIsEmpty && h.matchValue(first, r)
 	}
 	if h.Name == ":path" {
 		if h.Invert {
-			r = r.opposite()
+			r = r.negated()
 		}
-		return e.onTarget(r, func(target string) bool { return h.test(target, r) }) != h.Invert
+		return e.matchTarget(r, func(target string) bool { return h.matchUninverted(target, r) }) != h.Invert
 	}
-	if h.single {
-		return h.value(first, r)
+	if h.singleValued {
+		return h.matchValue(first, r)
 	}
-	if _, more := e.lineOf(h.Name, 1); !more {
-		return h.value(first, r)
+	if _, more := e.headerLine(h.Name, 1); !more {
+		return h.matchValue(first, r)
 	}
 
-	lines, joined := e.linesOf(h.Name)
-	if r == certainly {
+	lines, joined := e.repeatedHeaderLines(h.Name)
+	if r == certainMatch {
 		for _, v := range lines {
-			if !h.value(v, r) {
+			if !h.matchValue(v, r) {
 				return false
 			}
 		}
-		return !h.Joined && !h.oneLine || h.value(joined, r)
+		return !h.Joined && !h.coalesced || h.matchValue(joined, r)
 	}
 	for _, v := range lines {
-		if h.value(v, r) {
+		if h.matchValue(v, r) {
 			return true
 		}
 	}
-	return h.value(joined, r)
+	return h.matchValue(joined, r)
 }
 
 // value tests one value.
-func (h *Header) value(v string, r reading) bool {
+func (h *Header) matchValue(v string, r matchMode) bool {
 	if h.Invert {
-		return !h.test(v, r.opposite())
+		return !h.matchUninverted(v, r.negated())
 	}
-	return h.test(v, r)
+	return h.matchUninverted(v, r)
 }
 
-func (h *Header) test(v string, r reading) bool {
+func (h *Header) matchUninverted(v string, r matchMode) bool {
 	if h.Test == HeaderInRange {
 		n, ok := parseInt64(v)
 		return ok && h.From <= n && n < h.To
 	}
-	if r == possibly && h.anyCase != nil {
-		return h.anyCase.match(v, r)
+	if r == possibleMatch && h.foldedPattern != nil {
+		return h.foldedPattern.match(v, r)
 	}
 	return h.Pattern.match(v, r)
 }

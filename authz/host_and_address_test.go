@@ -15,11 +15,11 @@ func TestHostAndRemoteAddress(t *testing.T) {
 	}
 	remote := func(s string) Clause { return &IP{Of: RemoteIP, Range: netip.MustParsePrefix(s)} }
 	for _, c := range []struct {
-		what           string
-		clause         Clause
-		denied         bool // by a DENY of the clause
-		allowed        bool // by an ALLOW of it
-		notDenied, not bool // likewise with the clause below Not: denied, allowed
+		name                  string
+		clause                Clause
+		denied                bool // by a DENY of the clause
+		allowed               bool // by an ALLOW of it
+		notDenied, notAllowed bool // likewise with the clause below Not: denied, allowed
 	}{
 		{"another case", host(Exact("admin.example")), true, false, true, false},
 		{"the same case", host(Exact("ADMIN.example")), true, true, false, false},
@@ -47,8 +47,8 @@ func TestHostAndRemoteAddress(t *testing.T) {
 				return s.Decide(r).Allowed
 			}
 			got := [4]bool{!decide(Deny, c.clause), decide(Allow, c.clause), !decide(Deny, &Not{c.clause}), decide(Allow, &Not{c.clause})}
-			if want := [4]bool{c.denied, c.allowed, c.notDenied, c.not}; got != want {
-				t.Errorf("%s, %d policies: denied, allowed, and with Not: %v, want %v", c.what, n, got, want)
+			if want := [4]bool{c.denied, c.allowed, c.notDenied, c.notAllowed}; got != want {
+				t.Errorf("%s, %d policies: denied, allowed, and with Not: %v, want %v", c.name, n, got, want)
 			}
 		}
 	}
@@ -85,11 +85,11 @@ func TestKeepHostCase(t *testing.T) {
 func TestKeepHostCaseInAllClauses(t *testing.T) {
 	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")}, &Header{Name: ":method", Pattern: Exact("GET")}
 	long := Or{admin}
-	for i := range minParts {
+	for i := range minIndexedAlternatives {
 		long = append(long, &Header{Name: ":authority", Pattern: Exact(fmt.Sprint(i, ".example"))})
 	}
 	for name, clause := range map[string]Clause{"And": And{get, admin}, "Or": long[:2], "an Or with an index": long, "Not": &Not{&Not{admin}}} {
-		s := compiled(Deny, asks("p", clause))
+		s := mustCompileSet(Deny, policyWith("p", clause))
 		s.KeepHostCase()
 		for host, want := range map[string]bool{"admin.example": false, "ADMIN.example": true} {
 			if got := s.Decide(&Request{HTTP: true, Method: "GET", Authority: host}).Allowed; got != want {
@@ -100,12 +100,12 @@ func TestKeepHostCaseInAllClauses(t *testing.T) {
 }
 
 // A client that did not have to show an identity may be anybody: what excludes some identities lets it in no more than what asks for one.
-func TestPeerUnknown(t *testing.T) {
+func TestUnknownPeerIdentity(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
 	for _, c := range []struct {
-		action      Action
-		clause      Clause
-		nobody, any bool // allowed: without an identity in a mesh that asks for one, and where anybody may come without
+		action                           Action
+		clause                           Clause
+		allowedAnonymous, allowedUnknown bool // allowed: without an identity in a mesh that asks for one, and where anybody may come without
 	}{
 		{Allow, evil, false, false},
 		{Allow, &Not{evil}, true, false},
@@ -119,17 +119,17 @@ func TestPeerUnknown(t *testing.T) {
 			for i := 1; i < n; i++ {
 				policies = append(policies, Policy{Name: fmt.Sprint("q", i), Permissions: []Clause{&Path{Exact(fmt.Sprint("/", i))}}, Principals: []Clause{evil}})
 			}
-			s := compiled(c.action, policies...)
+			s := mustCompileSet(c.action, policies...)
 			r := &Request{HTTP: true, Method: "GET", Path: "/"}
-			if got := s.Decide(r).Allowed; got != c.nobody {
+			if got := s.Decide(r).Allowed; got != c.allowedAnonymous {
 				t.Errorf("%v %s, %d policies: nobody allowed %v", c.action, s.Explain(r), n, got)
 			}
 			r.PeerUnknown = true
-			if got := s.Decide(r).Allowed; got != c.any {
+			if got := s.Decide(r).Allowed; got != c.allowedUnknown {
 				t.Errorf("%v %s, %d policies: anybody allowed %v", c.action, s.Explain(r), n, got)
 			}
 			r.FilterState = mapState{PeerPrincipal: "spiffe://cluster.local/ns/good/sa/a"}
-			if got, want := s.Decide(r).Allowed, compiled(c.action, policies...).Decide(&Request{HTTP: true, Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
+			if got, want := s.Decide(r).Allowed, mustCompileSet(c.action, policies...).Decide(&Request{HTTP: true, Method: "GET", Path: "/", FilterState: r.FilterState}).Allowed; got != want {
 				t.Errorf("%v: a client with an identity: %v, want %v", c.action, got, want)
 			}
 		}

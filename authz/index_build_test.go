@@ -8,10 +8,10 @@ import (
 )
 
 // numbered is n policies in the order of their numbers.
-func numbered(n int, clause func(i int) Clause) []Policy {
+func numberedPolicies(n int, clause func(i int) Clause) []Policy {
 	var all []Policy
 	for i := range n {
-		all = append(all, asks(fmt.Sprintf("%03d", i), clause(i)))
+		all = append(all, policyWith(fmt.Sprintf("%03d", i), clause(i)))
 	}
 	return all
 }
@@ -22,10 +22,10 @@ func headerIs(name string, value int) Clause {
 
 // Each policy goes by the condition whose most frequent key is rarest. A row has the tables at the root: a header, and its first policy.
 // Keys are counted by their hashes, so with another hash a row may need other values.
-func TestWhatPoliciesAreDividedBy(t *testing.T) {
+func TestIndexPartitionsByRarestKey(t *testing.T) {
 	begins := func(name string, value int) Clause { return &Header{Name: name, Pattern: Prefix(fmt.Sprint(value))} }
 	for _, c := range []struct {
-		what   string
+		desc   string
 		clause func(i int) Clause
 		want   []string
 	}{
@@ -39,41 +39,41 @@ func TestWhatPoliciesAreDividedBy(t *testing.T) {
 		{"the first of equals", func(i int) Clause { return And{headerIs("a", i), headerIs("b", i)} }, []string{"a from 0"}},
 		{"tables by their first policy", func(i int) Clause { return headerIs(string("dcba"[i/3]), i) }, []string{"d from 0", "c from 3", "b from 6", "a from 9"}},
 	} {
-		s := compiled(Allow, numbered(12, c.clause)...)
+		s := mustCompileSet(Allow, numberedPolicies(12, c.clause)...)
 		var got []string
 		for _, table := range s.index.root.tables {
-			got = append(got, fmt.Sprint(s.attributes[table.attribute].name, " from ", table.first))
+			got = append(got, fmt.Sprint(s.attributes[table.attribute].name, " from ", table.firstMember))
 		}
 		if !slices.Equal(got, c.want) {
-			t.Errorf("%s: %q, want %q", c.what, got, c.want)
+			t.Errorf("%s: %q, want %q", c.desc, got, c.want)
 		}
 	}
 }
 
 // Up to six policies under one key are tried in turn. More are divided again, by what else they need.
-func TestGroupsAreDividedAgain(t *testing.T) {
+func TestLargeGroupsAreSplit(t *testing.T) {
 	tried := &FilterStateIs{"k", Contains("never")} // asks for filter state each time that its policy is tried
 	for size, want := range map[int]int{6: 6, 7: 1} {
 		// The first policies share a=0. The others make each value of b more frequent than that.
-		s := compiled(Allow, numbered(size*10, func(i int) Clause {
+		s := mustCompileSet(Allow, numberedPolicies(size*10, func(i int) Clause {
 			a := i
 			if i < size {
 				a = 0
 			}
 			return And{tried, headerIs("a", a), headerIs("b", i%size)}
 		})...)
-		r := &counted{mapHeaders: mapHeaders{"a": {"0"}, "b": {"3"}}}
-		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.states != want {
-			t.Errorf("of a group of %d, %d are tried, want %d", size, r.states, want)
+		r := &countingAttributes{mapHeaders: mapHeaders{"a": {"0"}, "b": {"3"}}}
+		if s.Decide(&Request{HTTP: true, Headers: r, FilterState: r}); r.stateReads != want {
+			t.Errorf("of a group of %d, %d are tried, want %d", size, r.stateReads, want)
 		}
 	}
 }
 
 // However policies share keys, an index has at most twice as many entries as they have clauses.
-func TestSizeOfAnIndex(t *testing.T) {
+func TestIndexSizeIsBounded(t *testing.T) {
 	const policies, headers, values = 500, 4, 3
 	rnd := rand.New(rand.NewPCG(1, 2))
-	x := compiled(Allow, numbered(policies, func(int) Clause {
+	x := mustCompileSet(Allow, numberedPolicies(policies, func(int) Clause {
 		var all And
 		for h := range headers {
 			var choice Or
@@ -84,7 +84,7 @@ func TestSizeOfAnIndex(t *testing.T) {
 		}
 		return all
 	})...).index
-	entries, nodes := 0, map[*node]bool{x.root: true}
+	entries, nodes := 0, map[*indexNode]bool{x.root: true}
 	for _, g := range x.groups {
 		entries += len(g.members)
 		if g.node != nil {
@@ -92,7 +92,7 @@ func TestSizeOfAnIndex(t *testing.T) {
 		}
 	}
 	for n := range nodes {
-		entries += len(n.rest)
+		entries += len(n.unindexedMembers)
 		for _, table := range n.tables {
 			entries += len(table.exact)
 		}
@@ -103,8 +103,8 @@ func TestSizeOfAnIndex(t *testing.T) {
 }
 
 // Where there are too many attributes, those are looked up that are asked about most often.
-func TestFrequentAttributesAreLookedUp(t *testing.T) {
-	s := compiled(Allow, numbered(maxAttributes+2, func(i int) Clause { return headerIs(fmt.Sprint(min(i, maxAttributes)), i) })...)
+func TestMostFrequentAttributesAreIndexed(t *testing.T) {
+	s := mustCompileSet(Allow, numberedPolicies(maxAttributes+2, func(i int) Clause { return headerIs(fmt.Sprint(min(i, maxAttributes)), i) })...)
 	if !slices.ContainsFunc(s.attributes, func(a attribute) bool { return a.name == fmt.Sprint(maxAttributes) }) {
 		t.Error("the one header that two policies ask about is not looked up")
 	}
@@ -112,11 +112,11 @@ func TestFrequentAttributesAreLookedUp(t *testing.T) {
 
 // An attribute is fetched once for all tables that look it up.
 func TestAttributesAreFetchedOnce(t *testing.T) {
-	s := compiled(Allow, numbered(6, func(i int) Clause {
+	s := mustCompileSet(Allow, numberedPolicies(6, func(i int) Clause {
 		return &FilterStateIs{"k", []func(string) Pattern{Exact, Prefix, Suffix}[i%3](fmt.Sprint(i))}
 	})...)
-	r := &counted{mapState: mapState{"k": "other"}}
-	if s.Decide(&Request{FilterState: r}); r.states != 1 {
-		t.Errorf("it is fetched %d times", r.states)
+	r := &countingAttributes{mapState: mapState{"k": "other"}}
+	if s.Decide(&Request{FilterState: r}); r.stateReads != 1 {
+		t.Errorf("it is fetched %d times", r.stateReads)
 	}
 }

@@ -8,35 +8,35 @@ import (
 )
 
 // needs says what an index reads off a clause: conditions with "; " between them, each of which is keys with " or " between them.
-func needs(t *testing.T, c Clause) string {
+func formatConditions(t *testing.T, c Clause) string {
 	t.Helper()
 	c, err := simplify(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	kinds := [...]string{
-		ofPath: "path", ofHeader: "header", ofState: "state", ofNamespace: "namespace", ofAccount: "account",
-		ofServerName: "sni", ofPeer: "peer", ofMetadata: "metadata", ofAddress: "address", ofPort: "port",
+		attrPath: "path", attrHeader: "header", attrFilterState: "state", attrNamespace: "namespace", attrServiceAccount: "account",
+		attrServerName: "sni", attrPeerName: "peer", attrMetadata: "metadata", attrAddress: "address", attrPort: "port",
 	}
 	tests := [...]string{
-		isExactly: "is", isExactlyInAnyCase: "is~", beginsWith: "begins", beginsWithInAnyCase: "begins~",
-		endsWith: "ends", endsWithInAnyCase: "ends~", liesWithin: "in", isPort: "is",
+		keyExact: "is", keyExactFold: "is~", keyPrefix: "begins", keyPrefixFold: "begins~",
+		keySuffix: "ends", keySuffixFold: "ends~", keyCIDR: "in", keyPort: "is",
 	}
-	x := newKeyReader()
+	x := newKeyExtractor()
 	var all []string
-	for _, condition := range x.read(c) {
+	for _, condition := range x.extract(c) {
 		var keys []string
 		for _, k := range condition.keys {
-			a, text := x.attributes[k.attribute], k.text
+			a, text := x.attributes[k.attribute], k.value
 			switch k.test {
-			case liesWithin:
-				text = rangeOf(text).String()
-			case isPort:
+			case keyCIDR:
+				text = decodeCIDR(text).String()
+			case keyPort:
 				text = fmt.Sprint(int(text[0])<<8 | int(text[1]))
 			default:
 			}
 			name := kinds[a.kind]
-			if a.kind == ofHeader || a.kind == ofMetadata {
+			if a.kind == attrHeader || a.kind == attrMetadata {
 				name += " " + a.name
 			}
 			keys = append(keys, name+" "+tests[k.test]+" "+text)
@@ -50,7 +50,7 @@ func needs(t *testing.T, c Clause) string {
 }
 
 // What a request needs to match a clause, as far as it can be looked up. "~" is without case; "" is a clause that is tried for every request.
-func TestKeysOfClauses(t *testing.T) {
+func TestKeyExtraction(t *testing.T) {
 	a := Exact("a")
 	path := func(s string) Clause { return &Path{Exact(s)} }
 	id := func(expr string) Clause { return &FilterStateIs{PeerPrincipal, mustRegex(t, expr)} }
@@ -86,8 +86,8 @@ func TestKeysOfClauses(t *testing.T) {
 		{&DestinationPort{65535, 65536}, "port is 65535"},
 		{&DestinationPort{65536, 65537}, ""},
 		{&DestinationPort{80, 82}, ""},
-		{claimIs(ValueAnyOf{&ValueString{a}, &ValueListHas{&ValueString{a}}}), `metadata "f" "k" is a`},
-		{claimIs(&ValueListHas{&ValueListHas{&ValueString{a}}}), ""},
+		{claimClause(ValueAnyOf{&ValueString{a}, &ValueListHas{&ValueString{a}}}), `metadata "f" "k" is a`},
+		{claimClause(&ValueListHas{&ValueListHas{&ValueString{a}}}), ""},
 
 		// Of an expression: how it begins and ends, and whole segments of an identity.
 		{id("a"), "state is a"},
@@ -118,33 +118,33 @@ func TestKeysOfClauses(t *testing.T) {
 		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
 		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
 		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
-		{Or{And{&ServerName{a.IgnoreCase()}, wants("x")}, port}, "header x is 1 or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, headerIsOne("x")}, port}, "header x is 1 or port is 8080"},
 	} {
-		if got := needs(t, c.clause); got != c.want {
+		if got := formatConditions(t, c.clause); got != c.want {
 			t.Errorf("%q, want %q", got, c.want)
 		}
 	}
-	if got := strings.Count(needs(t, And(wantsAny(33))), "header"); got != 32 {
+	if got := strings.Count(formatConditions(t, And(anyHeaderIsOne(33))), "header"); got != 32 {
 		t.Errorf("%d conditions are read off an And of 33", got)
 	}
 }
 
 // A set has an index from six policies on, an Or from ten alternatives on, wherever it stands.
-func TestWhatHasAnIndex(t *testing.T) {
+func TestIndexSizeThresholds(t *testing.T) {
 	var policies []Policy
 	for i := range 6 {
-		policies = append(policies, asks(fmt.Sprint(i), wants("a")))
+		policies = append(policies, policyWith(fmt.Sprint(i), headerIsOne("a")))
 	}
-	if few, enough := compiled(Allow, policies[:5]...), compiled(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
+	if few, enough := mustCompileSet(Allow, policies[:5]...), mustCompileSet(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
 		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
 	}
 	for _, n := range []int{9, 10} {
-		for _, c := range []Clause{wantsAny(n), And{wants("a"), wantsAny(n)}, Or{wants("a"), wantsAny(n)}, &Not{wantsAny(n)}} {
-			ordered, err := CompileOrdered([]Rule{{Allow, asks("p", c)}})
+		for _, c := range []Clause{anyHeaderIsOne(n), And{headerIsOne("a"), anyHeaderIsOne(n)}, Or{headerIsOne("a"), anyHeaderIsOne(n)}, &Not{anyHeaderIsOne(n)}} {
+			ordered, err := CompileOrdered([]Rule{{Allow, policyWith("p", c)}})
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, s := range []*PolicySet{compiled(Allow, asks("p", c)), ordered} {
+			for _, s := range []*PolicySet{mustCompileSet(Allow, policyWith("p", c)), ordered} {
 				if got := s.attributes != nil; got != (n == 10) {
 					t.Errorf("%d alternatives in %T: an index: %v", n, c, got)
 				}
@@ -155,9 +155,9 @@ func TestWhatHasAnIndex(t *testing.T) {
 
 // A key names its attribute in 16 bits. Long before these run out, further attributes get no keys.
 func TestTooManyAttributesForKeys(t *testing.T) {
-	x := newKeyReader()
-	x.attributes, x.uses = make([]attribute, 1<<15), make([]int, 1<<15)
-	if last, further, again := x.read(wants("a")), x.read(wants("b")), x.read(wants("a")); last == nil || further != nil || again == nil {
+	x := newKeyExtractor()
+	x.attributes, x.useCounts = make([]attribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.extract(headerIsOne("a")), x.extract(headerIsOne("b")), x.extract(headerIsOne("a")); last == nil || further != nil || again == nil {
 		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
 	}
 }

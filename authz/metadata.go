@@ -8,7 +8,7 @@ import (
 )
 
 // ValueTest is a test of one metadata value, as envoy.type.matcher.v3.ValueMatcher. The set is closed.
-type ValueTest interface{ valueTest() }
+type ValueTest interface{ isValueTest() }
 
 type (
 	// ValueString holds for a string that matches.
@@ -29,24 +29,24 @@ type (
 	ValueAnyOf []ValueTest
 )
 
-func (*ValueString) valueTest()     {}
-func (*ValueNumber) valueTest()     {}
-func (ValueNumberExact) valueTest() {}
-func (ValueBool) valueTest()        {}
-func (ValueNull) valueTest()        {}
-func (ValuePresent) valueTest()     {}
-func (*ValueListHas) valueTest()    {}
-func (ValueAnyOf) valueTest()       {}
+func (*ValueString) isValueTest()     {}
+func (*ValueNumber) isValueTest()     {}
+func (ValueNumberExact) isValueTest() {}
+func (ValueBool) isValueTest()        {}
+func (ValueNull) isValueTest()        {}
+func (ValuePresent) isValueTest()     {}
+func (*ValueListHas) isValueTest()    {}
+func (ValueAnyOf) isValueTest()       {}
 
-func (e *evaluation) metadata(c *MetadataIs, r reading) bool {
+func (e *evaluation) matchMetadata(c *MetadataIs, r matchMode) bool {
 	if c.From == RouteMetadata && !e.request.HTTP {
 		return false // a connection has no route, and Envoy then does not even turn the result around
 	}
 	v := e.metadataValue(c)
 	if c.Invert {
-		return !valueHolds(c.Value, v, r.opposite())
+		return !matchValueTest(c.Value, v, r.negated())
 	}
-	return valueHolds(c.Value, v, r)
+	return matchValueTest(c.Value, v, r)
 }
 
 // metadataValue follows the path, and returns nil where it ends early.
@@ -65,7 +65,7 @@ func (e *evaluation) metadataValue(c *MetadataIs) *structpb.Value {
 
 // valueHolds tests a value; nil is absent. A list passes when one element does under both readings: which elements a
 // claim lists was decided by whoever signed the token.
-func valueHolds(t ValueTest, v *structpb.Value, r reading) bool {
+func matchValueTest(t ValueTest, v *structpb.Value, r matchMode) bool {
 	switch t := t.(type) {
 	case *ValueString:
 		s, ok := v.GetKind().(*structpb.Value_StringValue)
@@ -86,20 +86,20 @@ func valueHolds(t ValueTest, v *structpb.Value, r reading) bool {
 		return bool(t) && v.GetKind() != nil
 	case *ValueListHas:
 		for _, element := range v.GetListValue().GetValues() {
-			if valueHolds(t.Element, element, r) {
+			if matchValueTest(t.Element, element, r) {
 				return true
 			}
 		}
 		return false
 	case ValueAnyOf:
 		for _, test := range t {
-			if valueHolds(test, v, r) {
+			if matchValueTest(test, v, r) {
 				return true
 			}
 		}
 		return false
 	}
-	return r == possibly // see holds
+	return r == possibleMatch // see holds
 }
 
 func copyValueTest(t ValueTest) (ValueTest, error) {

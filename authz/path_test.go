@@ -7,7 +7,7 @@ import (
 
 // Which path a policy is asked about. A row has the request's path, a pattern that policies name (a last "*" for a prefix), and what comes of a DENY
 // and of an ALLOW with it, and of an ALLOW of everything but it.
-func TestPathAsPoliciesSeeIt(t *testing.T) {
+func TestPoliciesMatchNormalizedPath(t *testing.T) {
 	for _, c := range []struct {
 		request, pattern        string
 		denied, allowed, except bool
@@ -40,11 +40,11 @@ func TestPathAsPoliciesSeeIt(t *testing.T) {
 		}
 		r := &Request{HTTP: true, Method: "GET", Path: c.request}
 		for _, clause := range []Clause{&Path{pattern}, &Header{Name: ":path", Pattern: pattern}} {
-			if _, target := clause.(*Header); target && c.request != r.onlyPath() {
+			if _, target := clause.(*Header); target && c.request != r.pathWithoutQuery() {
 				continue // the pseudo-header has the query as well
 			}
 			for _, n := range []int{1, 40} { // the latter has an index
-				got := [3]bool{!decideBy(Deny, clause, n, r), decideBy(Allow, clause, n, r), decideBy(Allow, &Not{clause}, n, r)}
+				got := [3]bool{!isAllowedByClause(Deny, clause, n, r), isAllowedByClause(Allow, clause, n, r), isAllowedByClause(Allow, &Not{clause}, n, r)}
 				if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
 					t.Errorf("%q, %T %q, %d policies: denied, allowed, allowed but for it: %v, want %v", c.request, clause, c.pattern, n, got, want)
 				}
@@ -53,25 +53,25 @@ func TestPathAsPoliciesSeeIt(t *testing.T) {
 	}
 }
 
-func (r *Request) onlyPath() string { return r.pathOf(r.Path) }
+func (r *Request) pathWithoutQuery() string { return r.pathFromTarget(r.Path) }
 
 // decideBy asks a set in which one clause is the last of n policies. The others are about other paths.
-func decideBy(a Action, c Clause, n int, r *Request) (allowed bool) {
+func isAllowedByClause(a Action, c Clause, n int, r *Request) (allowed bool) {
 	policies := []Policy{{Name: "z", Permissions: []Clause{c}, Principals: []Clause{Always{}}}}
 	for i := 1; i < n; i++ {
 		other := &Path{Exact(fmt.Sprint("/other/", i))}
 		policies = append(policies, Policy{Name: fmt.Sprint(i), Permissions: []Clause{And{&Header{Name: ":method", Pattern: Exact("PUT")}, other}}, Principals: []Clause{Always{}}})
 	}
-	return compiled(a, policies...).Decide(r).Allowed
+	return mustCompileSet(a, policies...).Decide(r).Allowed
 }
 
 // An index of policies about the header :path finds one by every reading of the path.
-func TestPathHeaderInAnIndex(t *testing.T) {
+func TestIndexedPathHeader(t *testing.T) {
 	var policies []Policy
 	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
-		policies = append(policies, asks(path, &Header{Name: ":path", Pattern: Exact(path)}))
+		policies = append(policies, policyWith(path, &Header{Name: ":path", Pattern: Exact(path)}))
 	}
-	s := compiled(Deny, policies...)
+	s := mustCompileSet(Deny, policies...)
 	for _, c := range []struct {
 		request Request
 		want    string
@@ -89,9 +89,9 @@ func TestPathHeaderInAnIndex(t *testing.T) {
 }
 
 // What a listener has normalised stays as it is, whatever its rules.
-func TestNormalizedPathStays(t *testing.T) {
+func TestPrenormalizedPathIsUnchanged(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}
-	if !decideBy(Allow, &Path{Prefix("/cart/")}, 1, r) || !decideBy(Deny, &Path{Exact("/admin")}, 1, r) {
+	if !isAllowedByClause(Allow, &Path{Prefix("/cart/")}, 1, r) || !isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r) {
 		t.Error("the path was changed")
 	}
 }
@@ -100,10 +100,10 @@ func TestNormalizedPathStays(t *testing.T) {
 func TestIgnoredPathParameters(t *testing.T) {
 	for path, want := range map[string]bool{"/admin": true, "/admin;x=1": true, "/admin;x?q": true, "/;x/admin": false, "/other;/admin": false} {
 		r := &Request{HTTP: true, Method: "GET", Path: path, IgnorePathParameters: true}
-		if got := !decideBy(Deny, &Path{Exact("/admin")}, 1, r); got != want {
+		if got := !isAllowedByClause(Deny, &Path{Exact("/admin")}, 1, r); got != want {
 			t.Errorf("%s: denied %v", path, got)
 		}
-		if got := !decideBy(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1, r); got != (path == "/admin") {
+		if got := !isAllowedByClause(Deny, &Header{Name: ":path", Pattern: Exact("/admin")}, 1, r); got != (path == "/admin") {
 			t.Errorf("%s by the header: denied %v", path, got)
 		}
 	}
@@ -130,18 +130,18 @@ func TestOtherPaths(t *testing.T) {
 		{&Header{Name: ":path", Pattern: Exact("/caf%C3%A9?q")}, true, true, false},
 	} {
 		for _, n := range []int{1, 40} {
-			got := [3]bool{!decideBy(Deny, c.clause, n, r), decideBy(Allow, c.clause, n, r), decideBy(Allow, &Not{c.clause}, n, r)}
+			got := [3]bool{!isAllowedByClause(Deny, c.clause, n, r), isAllowedByClause(Allow, c.clause, n, r), isAllowedByClause(Allow, &Not{c.clause}, n, r)}
 			if want := [3]bool{c.denied, c.allowed, c.except}; got != want {
 				t.Errorf("%+v, %d policies: denied, allowed, allowed but for it: %v, want %v", c.clause, n, got, want)
 			}
 		}
 	}
-	x := compiled(Deny, Policy{"p", []Clause{&Path{Exact("/café")}}, []Clause{Always{}}}).Explain(r)
+	x := mustCompileSet(Deny, Policy{"p", []Clause{&Path{Exact("/café")}}, []Clause{Always{}}}).Explain(r)
 	if got := x.Policies[0].Reasons[0].Got; got != `"/caf%C3%A9" or "/café" (ambiguous)` {
 		t.Error(got)
 	}
 	tcp := *r
-	if tcp.HTTP = false; !decideBy(Deny, &Path{Exact("/café")}, 1, &tcp) {
+	if tcp.HTTP = false; !isAllowedByClause(Deny, &Path{Exact("/café")}, 1, &tcp) {
 		t.Error("a connection has a path")
 	}
 }

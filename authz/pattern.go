@@ -12,11 +12,11 @@ import (
 // Pattern is a test of one string, as envoy.type.matcher.v3.StringMatcher. Make one with [Exact], [Prefix],
 // [Suffix], [Contains] or [Regex]. It is immutable. The zero Pattern matches only the empty string.
 type Pattern struct {
-	op    patternOp
-	fold  bool   // compare ASCII letters without case
-	text  string // lower case when fold is set
-	as    string // the text as it was written, for people; "": text
-	regex *regex // for opRegex
+	op          patternOp
+	ignoreCase  bool           // compare ASCII letters without case
+	text        string         // lower case when fold is set
+	displayText string         // the text as it was written, for people; "": text
+	regex       *compiledRegex // for opRegex
 	// ranges is for opAddress.
 	ranges []netip.Prefix
 }
@@ -65,15 +65,15 @@ func AddressIn(ranges ...netip.Prefix) Pattern {
 // expression, as in Envoy, where only (?i) inside the expression does that, nor on addresses.
 func (p Pattern) IgnoreCase() Pattern {
 	if p.op < opRegex {
-		p.fold, p.as, p.text = true, p.text, lowerASCII(p.text)
+		p.ignoreCase, p.displayText, p.text = true, p.text, lowerASCII(p.text)
 	}
 	return p
 }
 
 // anyCase returns the pattern with letters compared without case, expressions included; nil if p does that already.
-func (p Pattern) anyCase() *Pattern {
+func (p Pattern) caseInsensitive() *Pattern {
 	switch {
-	case p.fold || p.op == opAddress:
+	case p.ignoreCase || p.op == opAddress:
 		return nil
 	case p.op != opRegex:
 		p = p.IgnoreCase()
@@ -88,10 +88,10 @@ func (p Pattern) anyCase() *Pattern {
 }
 
 // Match reports whether the pattern matches v, as Envoy would answer.
-func (p *Pattern) Match(v string) bool { return p.match(v, certainly) }
+func (p *Pattern) Match(v string) bool { return p.match(v, certainMatch) }
 
-func (p *Pattern) match(v string, r reading) bool {
-	if p.fold {
+func (p *Pattern) match(v string, r matchMode) bool {
+	if p.ignoreCase {
 		return p.matchFold(v)
 	}
 	switch p.op {
@@ -104,15 +104,15 @@ func (p *Pattern) match(v string, r reading) bool {
 	case opContains:
 		return strings.Contains(v, p.text)
 	case opAddress:
-		return addressIn(v, p.ranges, r)
+		return addressStringInRanges(v, p.ranges, r)
 	default:
 		return p.regex.match(v)
 	}
 }
 
-func addressIn(v string, ranges []netip.Prefix, r reading) bool {
+func addressStringInRanges(v string, ranges []netip.Prefix, r matchMode) bool {
 	addr, err := netip.ParseAddr(v)
-	return err == nil && slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return within(addr, rng, r) })
+	return err == nil && slices.ContainsFunc(ranges, func(rng netip.Prefix) bool { return addressInRange(addr, rng, r) })
 }
 
 func (p *Pattern) matchFold(v string) bool {
@@ -143,8 +143,8 @@ func (p *Pattern) String() string {
 	if p.op == opAddress {
 		return "an address in " + p.text
 	}
-	s := form[p.op] + strconv.Quote(cmp.Or(p.as, p.text))
-	if p.fold {
+	s := form[p.op] + strconv.Quote(cmp.Or(p.displayText, p.text))
+	if p.ignoreCase {
 		s += " in any case"
 	}
 	return s

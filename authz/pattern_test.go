@@ -57,7 +57,7 @@ func TestRegexErrors(t *testing.T) {
 }
 
 // What Envoy 1.40 answers: each byte is a character, and only ASCII folds.
-func TestRegexReadsBytes(t *testing.T) {
+func TestRegexMatchesLatin1Bytes(t *testing.T) {
 	for expr, want := range map[string][]string{
 		".":                   {"\xe9", "\xc3", "\xa9", "\xc9"},
 		"..":                  {"é", "É", "α"},
@@ -106,7 +106,7 @@ func TestRegexReadsBytes(t *testing.T) {
 }
 
 // (?i) written out says the same of ASCII, wherever it stands.
-func TestWithoutFolding(t *testing.T) {
+func TestExpandCaseFolding(t *testing.T) {
 	for expr, want := range map[string]string{
 		"abc":                "abc",
 		"(?i)ab":             "(?)[aA][bB]",
@@ -120,7 +120,7 @@ func TestWithoutFolding(t *testing.T) {
 		"(?i)(?-i)a":         "(?)(?)a",
 		"(?i)(?P<ab>-)(?<c>": `(?)(?P<ab>-)(?<c>`,
 	} {
-		if got, err := withoutFolding(expr); err != nil || got != want {
+		if got, err := expandCaseFolding(expr); err != nil || got != want {
 			t.Errorf("%s: %s, %v", expr, got, err)
 		}
 	}
@@ -135,12 +135,12 @@ func FuzzWithoutFolding(f *testing.F) {
 		f.Add(expr, "aBc")
 	}
 	f.Fuzz(func(t *testing.T, expr, v string) {
-		expr, v = charactersOf(expr), strings.ToValidUTF8(v, "")
+		expr, v = bytesToRunes(expr), strings.ToValidUTF8(v, "")
 		plain, err := regexp.Compile(expr)
-		if _, wide := wideEscape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
+		if _, wide := findWideEscape(expr); err != nil || wide || !isASCII(v) || len(expr) > 50 {
 			return
 		}
-		written, err := withoutFolding(expr)
+		written, err := expandCaseFolding(expr)
 		if err != nil {
 			t.Fatalf("%q: %v", expr, err)
 		}
@@ -158,7 +158,7 @@ func FuzzWithoutFolding(f *testing.F) {
 }
 
 // What istiod generates, and its neighbours, run as globs; the rest as automata.
-func TestGlobForms(t *testing.T) {
+func TestRegexesCompiledToGlobs(t *testing.T) {
 	for expr, want := range map[string]bool{
 		".+":                     true,
 		".*":                     true,
@@ -183,7 +183,7 @@ func TestGlobForms(t *testing.T) {
 
 		"spiffe://.+/ns/bank/(.+/|)sa/teller(/.+)?": true,
 	} {
-		if _, got := globsOf(expr); got != want {
+		if _, got := regexToGlobs(expr); got != want {
 			t.Errorf("%q: runs as globs is %v, want %v", expr, got, want)
 		}
 	}
@@ -212,7 +212,7 @@ func FuzzRegex(f *testing.F) {
 		if strings.Contains(expr, "(?") && !isASCII(v) {
 			return // Go folds more than RE2: see TestRegexReadsBytes
 		}
-		want := regexp.MustCompile(`\A(?:` + charactersOf(expr) + `)\z`).MatchString(charactersOf(v))
+		want := regexp.MustCompile(`\A(?:` + bytesToRunes(expr) + `)\z`).MatchString(bytesToRunes(v))
 		if got := p.Match(v); got != want {
 			t.Errorf("%q on %q: %v, regexp says %v", expr, v, got, want)
 		}
@@ -256,10 +256,10 @@ func mustRegex(t testing.TB, expr string) Pattern {
 
 // TestGlobIsTheRegex builds expressions from the pieces that globs are made of, and tries them on strings of the same
 // letters, so that they match often.
-func TestGlobIsTheRegex(t *testing.T) {
+func TestGlobsMatchLikeRegexp(t *testing.T) {
 	pieces := []string{".*", ".+", ".*", ".+", "a", "b", "/", "é", "(.+/|)", "(/.+)?", "(ab|.*b)", "(?:)", "aé"}
 	letters := []string{"a", "b", "/", "é", "ab", "\n", "\xff", "\xc3", "\xa9", "\ufffd"}
-	globs, matched, all := uint64(0), uint64(0), tries(rounds)
+	globs, matched, all := uint64(0), uint64(0), iterationCount(propertyIterations)
 	for seed := range all {
 		rnd := rand.New(rand.NewPCG(seed, 2))
 		join := func(from []string, n int) string {
@@ -275,10 +275,10 @@ func TestGlobIsTheRegex(t *testing.T) {
 			continue
 		}
 		globs++
-		plain := regexp.MustCompile(`\A(?:` + charactersOf(expr) + `)\z`)
+		plain := regexp.MustCompile(`\A(?:` + bytesToRunes(expr) + `)\z`)
 		for range 10 {
 			v := join(letters[:5+rnd.IntN(6)], 8)
-			want := plain.MatchString(charactersOf(v))
+			want := plain.MatchString(bytesToRunes(v))
 			if want {
 				matched++
 			}

@@ -9,7 +9,7 @@ import (
 )
 
 // What each action says of a request that matches and of one that does not. Decisions lists the same.
-func TestDecisions(t *testing.T) {
+func TestDecisionsForEachAction(t *testing.T) {
 	const name = "a b\tc"
 	for _, c := range []struct {
 		action            Action
@@ -29,11 +29,11 @@ func TestDecisions(t *testing.T) {
 			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
-		s := compiled(c.action, asks(name, wants("a")))
-		if d := s.Decide(having("a")); d != c.match || d.String() != c.matchIs {
+		s := mustCompileSet(c.action, policyWith(name, headerIsOne("a")))
+		if d := s.Decide(requestWithHeaders("a")); d != c.match || d.String() != c.matchIs {
 			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
 		}
-		if d := s.Decide(having()); d != c.miss || d.String() != c.missedIs {
+		if d := s.Decide(requestWithHeaders()); d != c.miss || d.String() != c.missedIs {
 			t.Errorf("%v, no match: %#v, %s", c.action, d, d)
 		}
 		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) || s.Action() != c.action || s.Len() != 1 {
@@ -52,11 +52,11 @@ func TestDecisions(t *testing.T) {
 }
 
 // Compile goes by the bytes of the names, CompileOrdered by the order given.
-func TestOrderOfPolicies(t *testing.T) {
-	if d := compiled(Allow, asks("rule[2]", Always{}), asks("rule[10]", Always{})).Decide(having()); d.Policy != "rule[10]" {
+func TestPolicyEvaluationOrder(t *testing.T) {
+	if d := mustCompileSet(Allow, policyWith("rule[2]", Always{}), policyWith("rule[10]", Always{})).Decide(requestWithHeaders()); d.Policy != "rule[10]" {
 		t.Errorf("Compile: %v", d)
 	}
-	s, err := CompileOrdered([]Rule{{Deny, asks("z", wants("a"))}, {Allow, asks("z", wants("b"))}, {Deny, asks("a", wants("b"))}})
+	s, err := CompileOrdered([]Rule{{Deny, policyWith("z", headerIsOne("a"))}, {Allow, policyWith("z", headerIsOne("b"))}, {Deny, policyWith("a", headerIsOne("b"))}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,8 +73,8 @@ func TestOrderOfPolicies(t *testing.T) {
 }
 
 // A verdict has the first provider that is asked, the audit and both dry runs beside the decision.
-func TestVerdictOfAChain(t *testing.T) {
-	set := func(a Action, name string) *PolicySet { return compiled(a, asks(name, wants("a"))) }
+func TestChainVerdictFields(t *testing.T) {
+	set := func(a Action, name string) *PolicySet { return mustCompileSet(a, policyWith(name, headerIsOne("a"))) }
 	chain := Chain{
 		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},
 		{Enforced: set(Log, "audit")},
@@ -89,16 +89,16 @@ func TestVerdictOfAChain(t *testing.T) {
 		}
 		return all
 	}
-	v := chain.Decide(having("a"))
+	v := chain.Decide(requestWithHeaders("a"))
 	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny", "allowed by dry allow"} ||
 		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
 		t.Errorf("all match: %v, stage %d, %q", v, v.Stage, names(v))
 	}
-	v = chain.Decide(having())
+	v = chain.Decide(requestWithHeaders())
 	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} || v.Stage != 4 || v.Allowed {
 		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
 	}
-	if v = Chain(nil).Decide(having()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
+	if v = Chain(nil).Decide(requestWithHeaders()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
 		t.Errorf("no stages: %#v", v)
 	}
 }
@@ -110,7 +110,7 @@ type (
 )
 
 // A clause that makes no sense is refused wherever it stands.
-func TestClausesThatAreRefused(t *testing.T) {
+func TestInvalidClausesAreRejected(t *testing.T) {
 	const (
 		text        = "AddressText: unknown address kind, or Port set for an address other than the destination"
 		certificate = "certificate: Names is invalid, or Host is set without Names = DNSNames and Joined = false"
@@ -127,33 +127,33 @@ func TestClausesThatAreRefused(t *testing.T) {
 		{&Certificate{Names: Subject + 1}, certificate},
 		{&Certificate{Names: URINames, Host: "a"}, certificate},
 		{&Certificate{Names: DNSNames, Host: "a", Joined: true}, certificate},
-		{claimIs(ValueAnyOf{ValueNull{}, nil}), "metadata: value test is nil"},
-		{claimIs(foreignTest{}), "metadata: unknown test authz.foreignTest"},
+		{claimClause(ValueAnyOf{ValueNull{}, nil}), "metadata: value test is nil"},
+		{claimClause(foreignTest{}), "metadata: unknown test authz.foreignTest"},
 	} {
 		want := `policy "p": permissions: ` + c.want
 		for _, clause := range []Clause{c.clause, And{Always{}, c.clause}, Or{Always{}, c.clause}, &Not{c.clause}} {
-			if _, err := Compile(Allow, []Policy{asks("p", clause)}); err == nil || err.Error() != want {
+			if _, err := Compile(Allow, []Policy{policyWith("p", clause)}); err == nil || err.Error() != want {
 				t.Errorf("Compile: %v, want %s", err, want)
 			}
-			if _, err := CompileOrdered([]Rule{{Allow, asks("p", clause)}}); err == nil || err.Error() != want {
+			if _, err := CompileOrdered([]Rule{{Allow, policyWith("p", clause)}}); err == nil || err.Error() != want {
 				t.Errorf("CompileOrdered: %v, want %s", err, want)
 			}
 		}
 	}
-	if _, err := CompileOrdered([]Rule{{Log + 1, asks("p")}}); err == nil || err.Error() != `policy "p": unknown action 3` {
+	if _, err := CompileOrdered([]Rule{{Log + 1, policyWith("p")}}); err == nil || err.Error() != `policy "p": unknown action 3` {
 		t.Errorf("an unknown action: %v", err)
 	}
 }
 
 // If such a clause came to the evaluator all the same, it would allow nothing and deny all.
-func TestWhatIsNotUnderstood(t *testing.T) {
-	e := evaluationOf(having())
-	for _, c := range []Clause{foreignClause{}, claimIs(foreignTest{})} {
-		if wanted := e.describe(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
+func TestUnknownClauseFailsClosed(t *testing.T) {
+	e := newTestEvaluation(requestWithHeaders())
+	for _, c := range []Clause{foreignClause{}, claimClause(foreignTest{})} {
+		if wanted := e.describeLeaf(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
 			t.Errorf("%T wants %s", c, wanted)
 		}
-		if e.holds(c, certainly) || !e.holds(c, possibly) {
-			t.Errorf("%T: certainly %v, possibly %v", c, e.holds(c, certainly), e.holds(c, possibly))
+		if e.matchClause(c, certainMatch) || !e.matchClause(c, possibleMatch) {
+			t.Errorf("%T: certainly %v, possibly %v", c, e.matchClause(c, certainMatch), e.matchClause(c, possibleMatch))
 		}
 	}
 }
@@ -181,10 +181,10 @@ func TestSimplify(t *testing.T) {
 // A set has copies of what its clauses point to as well.
 func TestCompileCopiesDeeply(t *testing.T) {
 	name, text := Exact("a"), &ValueString{Exact("a")}
-	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimIs(ValueAnyOf{text})
-	s := compiled(Allow, asks("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
+	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimClause(ValueAnyOf{text})
+	s := mustCompileSet(Allow, policyWith("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
 	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
-	r := claimed("a")
+	r := requestWithClaim("a")
 	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapState{"k": "10.0.0.1"}
 	if x := s.Explain(&r); !x.Decision.Allowed {
 		t.Error(x)

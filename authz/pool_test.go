@@ -7,21 +7,21 @@ import (
 )
 
 // What a set keeps from one request to the next has room, and nothing else: a decision never sees the request before.
-func TestKeptMemoryIsClean(t *testing.T) {
+func TestPooledBuffersAreCleared(t *testing.T) {
 	several := &Header{Name: "x-a", Pattern: Exact("b")}
-	s := compiled(Deny, Policy{"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}}})
-	s.attributes = []attribute{{kind: ofPath}, {kind: ofHeader, name: "x-a"}, {kind: ofNamespace, name: PeerPrincipal}}
-	e := s.evaluate(&Request{HTTP: true, Path: "/a", Headers: mapHeaders{"x-a": {"1", "2"}}, FilterState: mapState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"}})
-	e.cache = &cache{attributes: s.attributes}
+	s := mustCompileSet(Deny, Policy{"p", []Clause{several, &Path{Exact("/a")}}, []Clause{&FilterStateIs{PeerPrincipal, Exact("x")}}})
+	s.attributes = []attribute{{kind: attrPath}, {kind: attrHeader, name: "x-a"}, {kind: attrNamespace, name: PeerPrincipal}}
+	e := s.newEvaluation(&Request{HTTP: true, Path: "/a", Headers: mapHeaders{"x-a": {"1", "2"}}, FilterState: mapState{PeerPrincipal: "spiffe://td/ns/a/sa/b/ns/c"}})
+	e.cache = &attributeCache{attributes: s.attributes}
 	for i := range s.attributes {
-		if v := e.cache.of(&e, uint8(i), possibly); v.n == none {
+		if v := e.cache.valuesOf(&e, uint8(i), possibleMatch); v.cardinality == noValue {
 			t.Fatalf("attribute %d is not there", i)
 		}
 	}
 	var pool sync.Pool
 	e.cache.release(&pool)
-	e.lines.release(&pool)
-	for _, kept := range []any{e.cache, e.lines} {
+	e.headerLines.release(&pool)
+	for _, kept := range []any{e.cache, e.headerLines} {
 		v := reflect.ValueOf(kept).Elem()
 		for i := range v.NumField() {
 			name, f := v.Type().Field(i).Name, v.Field(i)
@@ -47,16 +47,16 @@ func TestKeptMemoryIsClean(t *testing.T) {
 }
 
 // Room that an outsized request needed is left to the collector, not cleared for the next one.
-func TestOutsizedMemoryIsNotKept(t *testing.T) {
-	for _, room := range []int{maxKept, maxKept + 1} {
+func TestOversizedBuffersAreNotPooled(t *testing.T) {
+	for _, capacity := range []int{maxPooledCapacity, maxPooledCapacity + 1} {
 		var pool sync.Pool
-		c, values, joined := &cache{many: make([]string, 1, room)}, &lines{values: make([]string, 1, room)}, &lines{joined: make([]byte, 1, room)}
+		c, values, joined := &attributeCache{valueBuffer: make([]string, 1, capacity)}, &headerLineCache{values: make([]string, 1, capacity)}, &headerLineCache{joined: make([]byte, 1, capacity)}
 		c.release(&pool)
 		values.release(&pool)
 		joined.release(&pool)
-		want := room == maxKept
-		if kept := [3]bool{len(c.many) == 0, len(values.values) == 0, len(joined.joined) == 0}; kept != [3]bool{want, want, want} {
-			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", room, kept)
+		want := capacity == maxPooledCapacity
+		if kept := [3]bool{len(c.valueBuffer) == 0, len(values.values) == 0, len(joined.joined) == 0}; kept != [3]bool{want, want, want} {
+			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", capacity, kept)
 		}
 	}
 }

@@ -14,11 +14,11 @@ import (
 // The properties hold for all policies and requests; here for random ones over a small vocabulary, so that things
 // match often.
 
-const rounds = 20_000
+const propertyIterations = 20_000
 
 // tries is how often a property is tried that is worth n random cases: with -short a tenth of that. It is for the race detector, under which
 // each case costs ten times as much, and no number of them on one goroutine shows a race.
-func tries(n uint64) uint64 {
+func iterationCount(n uint64) uint64 {
 	if testing.Short() {
 		return n / 10
 	}
@@ -26,15 +26,15 @@ func tries(n uint64) uint64 {
 }
 
 // world makes random clauses and requests.
-type world struct {
+type generator struct {
 	*rand.Rand
-	repeat bool // headers may be repeated
-	vague  bool // addresses may be unknown, and strings not UTF-8
+	repeatHeaders   bool // headers may be repeated
+	ambiguousValues bool // addresses may be unknown, and strings not UTF-8
 }
 
-func eachRound(t *testing.T, w world, check func(w world) string) {
+func checkProperty(t *testing.T, w generator, check func(w generator) string) {
 	t.Helper()
-	for seed := range tries(rounds) {
+	for seed := range iterationCount(propertyIterations) {
 		w.Rand = rand.New(rand.NewPCG(seed, 1))
 		if problem := check(w); problem != "" {
 			t.Fatalf("seed %d: %s", seed, problem)
@@ -42,15 +42,15 @@ func eachRound(t *testing.T, w world, check func(w world) string) {
 	}
 }
 
-func (w world) word() string {
+func (w generator) word() string {
 	words := []string{"a", "b", "ab", "a,b", "", "A"}
-	if w.vague && w.IntN(4) == 0 {
+	if w.ambiguousValues && w.IntN(4) == 0 {
 		return "a\xff"
 	}
 	return words[w.IntN(len(words))]
 }
 
-func (w world) pattern() Pattern {
+func (w generator) pattern() Pattern {
 	text := w.word()
 	switch w.IntN(7) {
 	case 0:
@@ -72,16 +72,16 @@ func (w world) pattern() Pattern {
 	return p
 }
 
-func (w world) prefix() netip.Prefix {
+func (w generator) prefix() netip.Prefix {
 	return netip.PrefixFrom(w.addr(), 24+w.IntN(9))
 }
 
-func (w world) addr() netip.Addr {
+func (w generator) addr() netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, 0, byte(w.IntN(3))})
 }
 
-func (w world) maybeAddr() netip.Addr {
-	if w.vague {
+func (w generator) ambiguousAddr() netip.Addr {
+	if w.ambiguousValues {
 		switch w.IntN(6) {
 		case 0, 1:
 			return netip.Addr{}
@@ -93,14 +93,14 @@ func (w world) maybeAddr() netip.Addr {
 }
 
 // stateAddr is what filter state holds under "b": an address, mostly.
-func (w world) stateAddr() string {
-	if addr := w.maybeAddr(); addr.IsValid() {
+func (w generator) filterStateAddr() string {
+	if addr := w.ambiguousAddr(); addr.IsValid() {
 		return addr.String()
 	}
 	return "unknown"
 }
 
-func (w world) clause(depth int) Clause {
+func (w generator) clause(depth int) Clause {
 	if depth > 0 && w.IntN(3) > 0 {
 		switch w.IntN(3) {
 		case 0:
@@ -137,12 +137,12 @@ func (w world) clause(depth int) Clause {
 	}
 	name := []string{"x-a", "x-b", "via"}[w.IntN(3)]
 	return &Header{
-		Name: name, oneLine: OneLine(name), Test: HeaderTest(w.IntN(3)), Pattern: w.pattern(), From: 1, To: 3,
+		Name: name, coalesced: OneLine(name), Test: HeaderTest(w.IntN(3)), Pattern: w.pattern(), From: 1, To: 3,
 		Present: w.IntN(2) == 0, Invert: w.IntN(3) == 0, MissingIsEmpty: w.IntN(3) == 0,
 	}
 }
 
-func (w world) clauses(depth, n int) []Clause {
+func (w generator) clauses(depth, n int) []Clause {
 	var all []Clause
 	for range n {
 		all = append(all, w.clause(depth))
@@ -150,7 +150,7 @@ func (w world) clauses(depth, n int) []Clause {
 	return all
 }
 
-func (w world) policies() []Policy {
+func (w generator) policies() []Policy {
 	var all []Policy
 	for i := range w.IntN(4) {
 		all = append(all, Policy{fmt.Sprint("p", i), w.clauses(2, 1+w.IntN(2)), w.clauses(2, 1+w.IntN(2))})
@@ -158,9 +158,9 @@ func (w world) policies() []Policy {
 	return all
 }
 
-func (w world) values() []string {
+func (w generator) headerValues() []string {
 	n := w.IntN(2)
-	if w.repeat {
+	if w.repeatHeaders {
 		n = w.IntN(4)
 	}
 	var all []string
@@ -170,18 +170,18 @@ func (w world) values() []string {
 	return all
 }
 
-func (w world) request() *Request {
+func (w generator) request() *Request {
 	list, err := structpb.NewList([]any{"a", "b"})
 	if err != nil {
 		panic(err)
 	}
 	claims := &structpb.Struct{Fields: map[string]*structpb.Value{"a": structpb.NewStringValue(w.word()), "b": structpb.NewListValue(list)}}
 	return &Request{
-		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.word(), Headers: mapHeaders{"x-a": w.values(), "x-b": w.values(), "via": w.values()},
-		FilterState: mapState{"a": w.word(), "b": w.stateAddr()}, Metadata: oneMetadata{claims},
+		HTTP: w.IntN(8) > 0, Method: "GET", Path: w.word(), Headers: mapHeaders{"x-a": w.headerValues(), "x-b": w.headerValues(), "via": w.headerValues()},
+		FilterState: mapState{"a": w.word(), "b": w.filterStateAddr()}, Metadata: fixedMetadata{claims},
 		Peer: []*Peer{nil, {URISANs: []string{w.word()}, Subject: w.word()}}[w.IntN(2)], ServerName: w.word(),
-		SourceIP: w.maybeAddr(), DirectRemoteIP: w.maybeAddr(), RemoteIP: w.maybeAddr(), AlsoRemoteIP: w.maybeAddr(),
-		Destination: netip.AddrPortFrom(w.maybeAddr(), uint16(80+w.IntN(3))),
+		SourceIP: w.ambiguousAddr(), DirectRemoteIP: w.ambiguousAddr(), RemoteIP: w.ambiguousAddr(), AlsoRemoteIP: w.ambiguousAddr(),
+		Destination: netip.AddrPortFrom(w.ambiguousAddr(), uint16(80+w.IntN(3))),
 	}
 }
 
@@ -198,11 +198,11 @@ type mapState map[string]string
 
 func (s mapState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
 
-type oneMetadata struct{ claims *structpb.Struct }
+type fixedMetadata struct{ claims *structpb.Struct }
 
-func (m oneMetadata) Metadata(MetadataSource, string) *structpb.Struct { return m.claims }
+func (m fixedMetadata) Metadata(MetadataSource, string) *structpb.Struct { return m.claims }
 
-func compiled(action Action, policies ...Policy) *PolicySet {
+func mustCompileSet(action Action, policies ...Policy) *PolicySet {
 	s, err := Compile(action, policies)
 	if err != nil {
 		panic(err)
@@ -210,15 +210,15 @@ func compiled(action Action, policies ...Policy) *PolicySet {
 	return s
 }
 
-func evaluationOf(r *Request) *evaluation {
-	e := compiled(Allow).evaluate(r)
+func newTestEvaluation(r *Request) *evaluation {
+	e := mustCompileSet(Allow).newEvaluation(r)
 	return &e
 }
 
 func TestExplainAgreesWithDecide(t *testing.T) {
-	eachRound(t, world{repeat: true, vague: true}, func(w world) string {
+	checkProperty(t, generator{repeatHeaders: true, ambiguousValues: true}, func(w generator) string {
 		action := Action(w.IntN(3))
-		s, r := compiled(action, w.policies()...), w.request()
+		s, r := mustCompileSet(action, w.policies()...), w.request()
 		d, x := s.Decide(r), s.Explain(r)
 		if d != x.Decision {
 			return fmt.Sprintf("Decide says %+v, Explain %+v", d, x.Decision)
@@ -236,23 +236,23 @@ func TestExplainAgreesWithDecide(t *testing.T) {
 	})
 }
 
-func TestCertainIsPossible(t *testing.T) {
-	eachRound(t, world{repeat: true, vague: true}, func(w world) string {
-		c, e := w.clause(3), evaluationOf(w.request())
-		if e.holds(c, certainly) && !e.holds(c, possibly) {
+func TestCertainMatchImpliesPossibleMatch(t *testing.T) {
+	checkProperty(t, generator{repeatHeaders: true, ambiguousValues: true}, func(w generator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		if e.matchClause(c, certainMatch) && !e.matchClause(c, possibleMatch) {
 			return fmt.Sprintf("%+v holds certainly but not possibly", c)
 		}
 		return ""
 	})
 }
 
-func TestPlainValuesHaveOneReading(t *testing.T) {
-	eachRound(t, world{}, func(w world) string {
-		c, e := w.clause(3), evaluationOf(w.request())
-		if w.hasVagueState(c) {
+func TestMatchModesAgreeOnUnambiguousValues(t *testing.T) {
+	checkProperty(t, generator{}, func(w generator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		if w.testsNonAddressState(c) {
 			return ""
 		}
-		if e.holds(c, certainly) != e.holds(c, possibly) {
+		if e.matchClause(c, certainMatch) != e.matchClause(c, possibleMatch) {
 			return fmt.Sprintf("%+v has two readings", c)
 		}
 		return ""
@@ -260,14 +260,14 @@ func TestPlainValuesHaveOneReading(t *testing.T) {
 }
 
 // hasVagueState reports a test for an address on filter state that holds none: unknown even in a plain world.
-func (w world) hasVagueState(c Clause) bool {
+func (w generator) testsNonAddressState(c Clause) bool {
 	switch c := c.(type) {
 	case And:
-		return slices.ContainsFunc(c, w.hasVagueState)
+		return slices.ContainsFunc(c, w.testsNonAddressState)
 	case Or:
-		return slices.ContainsFunc(c, w.hasVagueState)
+		return slices.ContainsFunc(c, w.testsNonAddressState)
 	case *Not:
-		return w.hasVagueState(c.Clause)
+		return w.testsNonAddressState(c.Clause)
 	case *FilterStateIP:
 		return c.Key == "a"
 	}
@@ -275,10 +275,10 @@ func (w world) hasVagueState(c Clause) bool {
 }
 
 func TestDoubleNegation(t *testing.T) {
-	eachRound(t, world{repeat: true, vague: true}, func(w world) string {
-		c, e := w.clause(3), evaluationOf(w.request())
-		for _, r := range []reading{certainly, possibly} {
-			if e.holds(c, r) != e.holds(&Not{&Not{c}}, r) {
+	checkProperty(t, generator{repeatHeaders: true, ambiguousValues: true}, func(w generator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
+		for _, r := range []matchMode{certainMatch, possibleMatch} {
+			if e.matchClause(c, r) != e.matchClause(&Not{&Not{c}}, r) {
 				return fmt.Sprintf("not(not %+v) is not the same", c)
 			}
 		}
@@ -287,14 +287,14 @@ func TestDoubleNegation(t *testing.T) {
 }
 
 func TestSimplifyKeepsMeaning(t *testing.T) {
-	eachRound(t, world{repeat: true, vague: true}, func(w world) string {
-		c, e := w.clause(3), evaluationOf(w.request())
+	checkProperty(t, generator{repeatHeaders: true, ambiguousValues: true}, func(w generator) string {
+		c, e := w.clause(3), newTestEvaluation(w.request())
 		simple, err := simplify(c)
 		if err != nil {
 			return err.Error()
 		}
-		for _, r := range []reading{certainly, possibly} {
-			if e.holds(c, r) != e.holds(simple, r) {
+		for _, r := range []matchMode{certainMatch, possibleMatch} {
+			if e.matchClause(c, r) != e.matchClause(simple, r) {
 				return fmt.Sprintf("%+v simplified to %+v", c, simple)
 			}
 		}
@@ -302,17 +302,17 @@ func TestSimplifyKeepsMeaning(t *testing.T) {
 	})
 }
 
-func TestMorePolicies(t *testing.T) {
-	eachRound(t, world{repeat: true, vague: true}, func(w world) string {
+func TestAddingPoliciesIsMonotonic(t *testing.T) {
+	checkProperty(t, generator{repeatHeaders: true, ambiguousValues: true}, func(w generator) string {
 		policies, r := w.policies(), w.request()
 		more := append(slices.Clone(policies), Policy{"more", w.clauses(2, 1), w.clauses(2, 1)})
-		if !compiled(Deny, policies...).Decide(r).Allowed && compiled(Deny, more...).Decide(r).Allowed {
+		if !mustCompileSet(Deny, policies...).Decide(r).Allowed && mustCompileSet(Deny, more...).Decide(r).Allowed {
 			return "one more DENY policy allows more"
 		}
-		if compiled(Allow, policies...).Decide(r).Allowed && !compiled(Allow, more...).Decide(r).Allowed {
+		if mustCompileSet(Allow, policies...).Decide(r).Allowed && !mustCompileSet(Allow, more...).Decide(r).Allowed {
 			return "one more ALLOW policy allows less"
 		}
-		if !compiled(Log, more...).Decide(r).Allowed {
+		if !mustCompileSet(Log, more...).Decide(r).Allowed {
 			return "a LOG set denies"
 		}
 		return ""
@@ -320,12 +320,12 @@ func TestMorePolicies(t *testing.T) {
 }
 
 // A client gains nothing by repeating a header: with several lines it gets no more than with each of them alone.
-func TestRepeatedHeaderGainsNothing(t *testing.T) {
-	eachRound(t, world{repeat: true}, func(w world) string {
+func TestRepeatingHeaderGrantsNoAccess(t *testing.T) {
+	checkProperty(t, generator{repeatHeaders: true}, func(w generator) string {
 		policies, r := w.policies(), w.request()
 		lines := r.Headers.(mapHeaders)["x-a"]
 		for _, action := range []Action{Allow, Deny} {
-			s := compiled(action, policies...)
+			s := mustCompileSet(action, policies...)
 			if !s.Decide(r).Allowed {
 				continue
 			}
@@ -341,10 +341,10 @@ func TestRepeatedHeaderGainsNothing(t *testing.T) {
 	})
 }
 
-func TestCompileCopies(t *testing.T) {
+func TestCompileCopiesClauses(t *testing.T) {
 	h := &Header{Name: "x-a", Pattern: Exact("a")}
 	permissions := []Clause{h, &Path{Exact("/b")}}
-	s := compiled(Allow, Policy{"p", permissions, []Clause{Always{}}})
+	s := mustCompileSet(Allow, Policy{"p", permissions, []Clause{Always{}}})
 	h.Pattern, permissions[1] = Exact("changed"), Always{}
 	if !s.Decide(&Request{HTTP: true, Headers: mapHeaders{"x-a": {"a"}}}).Allowed {
 		t.Error("the set changed with the header")

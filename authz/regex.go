@@ -11,22 +11,22 @@ import (
 const maxRegexLength = 16 << 10
 
 // regex is a compiled full-match expression: a few globs where its form allows, otherwise an automaton.
-type regex struct {
+type compiledRegex struct {
 	globs  []glob // any of these; nil when re is used
 	re     *regexp.Regexp
 	prefix string // with re: what every match begins with
 }
 
-func compileRegex(expr string) (*regex, error) {
+func compileRegex(expr string) (*compiledRegex, error) {
 	if len(expr) > maxRegexLength {
 		return nil, fmt.Errorf("regular expression is too long: %d bytes, the limit is %d", len(expr), maxRegexLength)
 	}
-	expr, err := overBytes(expr)
+	expr, err := toLatin1Regex(expr)
 	if err != nil {
 		return nil, err
 	}
-	if globs, ok := globsOf(expr); ok {
-		return &regex{globs: globs}, nil
+	if globs, ok := regexToGlobs(expr); ok {
+		return &compiledRegex{globs: globs}, nil
 	}
 	// Compiled alone first: wrapped at once, "a)|(b" would become valid.
 	alone, err := regexp.Compile(expr)
@@ -38,13 +38,13 @@ func compileRegex(expr string) (*regex, error) {
 		return nil, err
 	}
 	prefix, _ := alone.LiteralPrefix()
-	return &regex{re: re, prefix: bytesOf(prefix)}, nil
+	return &compiledRegex{re: re, prefix: runesToBytes(prefix)}, nil
 }
 
 // match applies the expression to the whole of v.
-func (x *regex) match(v string) bool {
+func (x *compiledRegex) match(v string) bool {
 	if x.re != nil {
-		return matchBytes(x.re, v)
+		return matchLatin1(x.re, v)
 	}
 	if strings.IndexByte(v, '\n') >= 0 {
 		return false // no dot matches a newline, and globsOf takes no literal with one

@@ -51,7 +51,7 @@ func TestRegexMatches(t *testing.T) {
 	}
 }
 
-func TestRegexErrorsSayWhy(t *testing.T) {
+func TestRegexErrorMessages(t *testing.T) {
 	const wide = `invalid escape \x{100}: regular expressions match bytes, so the value must not exceed 255`
 	for expr, want := range map[string]string{
 		`\x{100}`:                  wide,
@@ -72,23 +72,23 @@ func TestRegexErrorsSayWhy(t *testing.T) {
 }
 
 // A \Q without \E takes in what anchors an automaton. That is an error, not an expression that matches nothing.
-func TestQuoteWithoutEnd(t *testing.T) {
+func TestUnterminatedQuoteIsRejected(t *testing.T) {
 	if _, err := Regex(`[ab]\Qc`); err == nil || !strings.Contains(err.Error(), "missing closing )") {
 		t.Error(err)
 	}
 }
 
 // The longest expression compiles. About a host it has no room for (?i), and is taken as it is.
-func TestLongestRegex(t *testing.T) {
+func TestMaxLengthRegex(t *testing.T) {
 	host := strings.Repeat("a", maxRegexLength)
 	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
-	if decideBy(Deny, clause, 1, &Request{HTTP: true, Authority: host}) || !decideBy(Deny, clause, 1, &Request{HTTP: true}) {
+	if isAllowedByClause(Deny, clause, 1, &Request{HTTP: true, Authority: host}) || !isAllowedByClause(Deny, clause, 1, &Request{HTTP: true}) {
 		t.Error("it does not deny its host alone")
 	}
 }
 
 // Up to eight alternatives run as globs, however they come about.
-func TestNumberOfGlobs(t *testing.T) {
+func TestGlobCountLimit(t *testing.T) {
 	const seven = "ab|cd|ef|gh|ij|kl|mn"
 	for expr, want := range map[string]int{
 		seven + "|op":            8,
@@ -106,7 +106,7 @@ func TestNumberOfGlobs(t *testing.T) {
 }
 
 // Gaps that meet are one, and so are literals. Literals with one .* between each two are read without parsing.
-func TestShapesOfGlobs(t *testing.T) {
+func TestGlobStructure(t *testing.T) {
 	for _, c := range []struct {
 		expr  string
 		want  glob
@@ -118,18 +118,18 @@ func TestShapesOfGlobs(t *testing.T) {
 		{"a.*.*b", glob{[]string{"a", "b"}, []int{0}}, false},
 		{"a.+(.*).+(b)c", glob{[]string{"a", "bc"}, []int{2}}, false},
 	} {
-		got, ok := globsOf(c.expr)
-		if _, plain := plainGlob(c.expr); !ok || plain != c.plain || !reflect.DeepEqual(got, []glob{c.want}) {
+		got, ok := regexToGlobs(c.expr)
+		if _, plain := parseSimpleGlob(c.expr); !ok || plain != c.plain || !reflect.DeepEqual(got, []glob{c.want}) {
 			t.Errorf("%s: %v, %v; without parsing: %v", c.expr, got, ok, plain)
 		}
 	}
-	if got, ok := globsOf("(a"); ok {
+	if got, ok := regexToGlobs("(a"); ok {
 		t.Errorf("what is no expression is read as %v", got)
 	}
 }
 
 // (?i) holds to the end of its group, and for letters and classes alone.
-func TestScopeOfFolding(t *testing.T) {
+func TestCaseFoldingScope(t *testing.T) {
 	for expr, want := range map[string]string{
 		`(?s)\Qa.\E`:          `(?s)\Qa.\E`,
 		"(?i)@azAZ`{é":        "(?)@[aA][zZ][Aa][Zz]`{é",
@@ -149,14 +149,14 @@ func TestScopeOfFolding(t *testing.T) {
 		`(?i)[^a]`:            `(?)[\x{0}-\x{40}\x{42}-\x{60}\x{62}-\x{ff}]`,
 		`(?i)[^\x{0}-\x{ff}]`: `(?)[^\x{0}-\x{10ffff}]`,
 	} {
-		if got, err := withoutFolding(expr); err != nil || got != want {
+		if got, err := expandCaseFolding(expr); err != nil || got != want {
 			t.Errorf("%s: %s, %v; want %s", expr, got, err, want)
 		}
 	}
 }
 
 // Where an escape or a class ends, as regexp/syntax reads it. In each row a space stands at that place.
-func TestPiecesOfExpressions(t *testing.T) {
+func TestEscapeAndClassLength(t *testing.T) {
 	for _, row := range []string{
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,
 		`\0 `, `\0 8`, `\0 /`, `\01 `, `\007 7`, `\700 0`, `\177 0`,
@@ -177,17 +177,17 @@ func TestPiecesOfExpressions(t *testing.T) {
 }
 
 // Addresses have no case to ignore, in a host either.
-func TestAddressesWithoutCase(t *testing.T) {
+func TestIgnoreCaseKeepsAddressPatterns(t *testing.T) {
 	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
 	p := AddressIn(ranges...).IgnoreCase()
 	ranges[0] = netip.Prefix{} // the pattern has a copy
-	if !p.Match("2001:DB8::1") || decideBy(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
+	if !p.Match("2001:DB8::1") || isAllowedByClause(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
 		t.Errorf("%s does not match", &p)
 	}
 }
 
 // Letters are A to Z: their neighbours in ASCII have no other case.
-func TestLettersWithoutCase(t *testing.T) {
+func TestIgnoreCaseFoldsOnlyLetters(t *testing.T) {
 	for text, want := range map[[2]string]bool{{"AZ", "az"}: true, {"az", "AZ"}: true, {"@", "`"}: false, {"[", "{"}: false} {
 		for _, p := range []Pattern{Exact(text[0]), Prefix(text[0]), Suffix(text[0]), Contains(text[0])} {
 			if p = p.IgnoreCase(); p.Match(text[1]) != want {

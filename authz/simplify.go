@@ -81,11 +81,11 @@ func simplifyLeaf(c Clause) (Clause, error) {
 		h.Name = strings.ToLower(h.Name)
 		switch h.Name {
 		case ":method", ":scheme", ":authority", ":path", "host":
-			h.single = true
+			h.singleValued = true
 		}
-		h.oneLine = OneLine(h.Name)
+		h.coalesced = OneLine(h.Name)
 		if h.Name == ":authority" || h.Name == "host" {
-			h.anyCase = h.Pattern.anyCase()
+			h.foldedPattern = h.Pattern.caseInsensitive()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
 			return nil, fmt.Errorf("header %q: the name is empty or the match type is unknown", c.Name)
@@ -140,7 +140,7 @@ func simplifyLeaf(c Clause) (Clause, error) {
 		return &f, nil
 	case *FilterStateIP:
 		f := *c
-		if f.Ranges = slices.Clone(c.Ranges); slices.ContainsFunc(f.Ranges, invalidPrefix) {
+		if f.Ranges = slices.Clone(c.Ranges); slices.ContainsFunc(f.Ranges, isInvalidPrefix) {
 			return nil, fmt.Errorf("filter state %q: invalid address range", c.Key)
 		}
 		return &f, nil

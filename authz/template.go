@@ -17,26 +17,26 @@ type Template struct {
 	text string
 	// head is matched from the front: literals (which hold their slashes) and "*". rest says that "**" follows it,
 	// and tail, all literal, ends the path.
-	head []string
-	rest bool
-	tail string
+	leadingParts     []string
+	hasMultiWildcard bool
+	suffix           string
 }
 
 const (
-	oneSegment     = "*"
-	manySegments   = "**"
-	maxVariables   = 5  // as Envoy
-	maxVariableLen = 16 // as Envoy
+	segmentWildcard      = "*"
+	multiSegmentWildcard = "**"
+	maxVariables         = 5  // as Envoy
+	maxVariableLen       = 16 // as Envoy
 )
 
 // Match reports whether the path, without query and fragment, has the form of the template.
 func (t *Template) Match(path string) bool {
-	path, ok := strings.CutSuffix(path, t.tail)
+	path, ok := strings.CutSuffix(path, t.suffix)
 	if !ok {
 		return false
 	}
-	for _, part := range t.head {
-		if part != oneSegment {
+	for _, part := range t.leadingParts {
+		if part != segmentWildcard {
 			if path, ok = strings.CutPrefix(path, part); !ok {
 				return false
 			}
@@ -48,11 +48,11 @@ func (t *Template) Match(path string) bool {
 		}
 		path = path[n:]
 	}
-	if !t.rest {
+	if !t.hasMultiWildcard {
 		return path == ""
 	}
 	for path != "" {
-		if path[0] != '/' && !segmentByte(path[0]) {
+		if path[0] != '/' && !isSegmentByte(path[0]) {
 			return false
 		}
 		path = path[1:]
@@ -66,14 +66,14 @@ func (t *Template) String() string { return t.text }
 // segmentLen is the length of the longest run of characters that "*" matches.
 func segmentLen(s string) int {
 	for i := range len(s) {
-		if !segmentByte(s[i]) {
+		if !isSegmentByte(s[i]) {
 			return i
 		}
 	}
 	return len(s)
 }
 
-func segmentByte(c byte) bool {
+func isSegmentByte(c byte) bool {
 	switch {
 	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
 		return true
@@ -98,10 +98,10 @@ func ParseTemplate(text string) (Template, error) {
 		var err error
 		switch rest[0] {
 		case '*':
-			segment, rest = takeWildcard(rest)
+			segment, rest = consumeWildcard(rest)
 		case '{':
 			var name string
-			if name, segment, rest, err = takeVariable(rest); err != nil {
+			if name, segment, rest, err = consumeVariable(rest); err != nil {
 				return fail("%w", err)
 			}
 			if slices.Contains(names, name) {
@@ -111,7 +111,7 @@ func ParseTemplate(text string) (Template, error) {
 				return fail("has more than %d variables", maxVariables)
 			}
 		default:
-			if segment, rest, err = takeLiteral(rest); err != nil {
+			if segment, rest, err = consumeLiteral(rest); err != nil {
 				return fail("%w", err)
 			}
 		}
@@ -121,7 +121,7 @@ func ParseTemplate(text string) (Template, error) {
 			continue
 		}
 		if rest != "" { // a literal that ends the last segment
-			if segment, rest, err = takeLiteral(rest); err != nil {
+			if segment, rest, err = consumeLiteral(rest); err != nil {
 				return fail("%w", err)
 			}
 			if rest != "" {
@@ -137,23 +137,23 @@ func ParseTemplate(text string) (Template, error) {
 func newTemplate(text string, parts []string) (Template, error) {
 	t := Template{text: text}
 	parts = joinLiterals(parts)
-	if at := slices.Index(parts, manySegments); at >= 0 {
-		t.rest = true
+	if at := slices.Index(parts, multiSegmentWildcard); at >= 0 {
+		t.hasMultiWildcard = true
 		for _, part := range parts[at+1:] {
-			if part == oneSegment || part == manySegments {
+			if part == segmentWildcard || part == multiSegmentWildcard {
 				return Template{}, fmt.Errorf("path template %q: ** must be the last wildcard", text)
 			}
-			t.tail += part
+			t.suffix += part
 		}
-		t.head = parts[:at]
+		t.leadingParts = parts[:at]
 		return t, nil
 	}
-	t.head = parts
+	t.leadingParts = parts
 	// A literal right after the last wildcard would otherwise be eaten by it: /*.html
-	if at := slices.Index(parts, oneSegment); at >= 0 {
-		for i := len(parts) - 1; parts[i] != oneSegment; i-- {
-			t.tail = parts[i] + t.tail
-			t.head = parts[:i]
+	if at := slices.Index(parts, segmentWildcard); at >= 0 {
+		for i := len(parts) - 1; parts[i] != segmentWildcard; i-- {
+			t.suffix = parts[i] + t.suffix
+			t.leadingParts = parts[:i]
 		}
 	}
 	return t, nil
@@ -172,14 +172,14 @@ func joinLiterals(parts []string) []string {
 	return joined
 }
 
-func takeWildcard(s string) (segment []string, rest string) {
-	if rest, ok := strings.CutPrefix(s, manySegments); ok {
-		return []string{manySegments}, rest
+func consumeWildcard(s string) (segment []string, rest string) {
+	if rest, ok := strings.CutPrefix(s, multiSegmentWildcard); ok {
+		return []string{multiSegmentWildcard}, rest
 	}
-	return []string{oneSegment}, s[1:]
+	return []string{segmentWildcard}, s[1:]
 }
 
-func takeLiteral(s string) (segment []string, rest string, err error) {
+func consumeLiteral(s string) (segment []string, rest string, err error) {
 	n := segmentLen(s)
 	if n == 0 || n < len(s) && s[n] != '/' {
 		return nil, "", fmt.Errorf("%q is not allowed in a literal", s[n:n+1])
@@ -190,18 +190,18 @@ func takeLiteral(s string) (segment []string, rest string, err error) {
 	return []string{s[:n]}, s[n:], nil
 }
 
-func takeVariable(s string) (name string, segment []string, rest string, err error) {
+func consumeVariable(s string) (name string, segment []string, rest string, err error) {
 	body, rest, ok := strings.Cut(s[1:], "}")
 	if !ok {
 		return "", nil, "", errors.New("missing closing }")
 	}
 	name, form, explicit := strings.Cut(body, "=")
-	if !variableName(name) {
+	if !isValidVariableName(name) {
 		return "", nil, "", fmt.Errorf("invalid variable name %q: must start with a letter and have at most %d "+
 			"letters, digits or underscores", name, maxVariableLen)
 	}
 	if !explicit {
-		return name, []string{oneSegment}, rest, nil
+		return name, []string{segmentWildcard}, rest, nil
 	}
 	if form == "" || strings.HasSuffix(form, "/") {
 		return "", nil, "", fmt.Errorf("variable %q: incomplete pattern %q", name, form)
@@ -209,8 +209,8 @@ func takeVariable(s string) (name string, segment []string, rest string, err err
 	for form != "" {
 		var part []string
 		if form[0] == '*' {
-			part, form = takeWildcard(form)
-		} else if part, form, err = takeLiteral(form); err != nil {
+			part, form = consumeWildcard(form)
+		} else if part, form, err = consumeLiteral(form); err != nil {
 			return "", nil, "", err
 		}
 		segment = append(segment, part...)
@@ -224,7 +224,7 @@ func takeVariable(s string) (name string, segment []string, rest string, err err
 	return name, segment, rest, nil
 }
 
-func variableName(s string) bool {
+func isValidVariableName(s string) bool {
 	for i := range len(s) {
 		c := s[i]
 		letter := 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'

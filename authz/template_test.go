@@ -60,7 +60,7 @@ func TestTemplateErrors(t *testing.T) {
 	}
 }
 
-func TestTemplateErrorsSayWhy(t *testing.T) {
+func TestTemplateErrorMessages(t *testing.T) {
 	const name = ": must start with a letter and have at most 16 letters, digits or underscores"
 	for text, want := range map[string]string{
 		"a":                        "must start with /",
@@ -90,7 +90,7 @@ func TestTemplateErrorsSayWhy(t *testing.T) {
 }
 
 // A wildcard matches what RFC 3986 calls pchar, and no other byte.
-func TestBytesOfASegment(t *testing.T) {
+func TestWildcardMatchesOnlyPchar(t *testing.T) {
 	const pchar = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~%!$&'()*+,;=:@"
 	star := mustTemplate(t, "/*").Template
 	for c := range 256 {

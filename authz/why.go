@@ -20,7 +20,7 @@ type Why struct {
 }
 
 // listed is how many alternatives of one attribute a Why quotes; nobody reads more in a log line.
-const listed = 3
+const maxListedAlternatives = 3
 
 // Why explains one decision for no more than the given number of clauses: what is beyond them is left out, and Looked tells. Unlike
 // [PolicySet.Explain] its cost so has a bound that neither the policies nor the request can move: clauses of a policy are looked at
@@ -29,34 +29,34 @@ func (s *PolicySet) Why(r *Request, clauses int) Why {
 	if s == nil {
 		return Why{Decision: Decision{Allowed: true}}
 	}
-	first := s.first(r)
-	w := Why{Decision: s.onMiss, Policies: len(s.policies)}
-	e := s.evaluate(r)
-	e.listed = listed
+	first := s.firstMatch(r)
+	w := Why{Decision: s.defaultDecision, Policies: len(s.policies)}
+	e := s.newEvaluation(r)
+	e.maxListed = maxListedAlternatives
 	defer e.release()
 	if first < len(s.policies) {
 		p := &s.policies[first]
-		w.Decision, w.Looked = p.onMatch, 1
-		w.Policy = PolicyExplanation{Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action, Matched: true}
-		if size, ok := p.size(clauses); ok {
+		w.Decision, w.Looked = p.matchDecision, 1
+		w.Policy = PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Matched: true}
+		if size, ok := p.countClauses(clauses); ok {
 			w.Spent = size
-			w.Policy.Reasons = e.evidence(And{p.permissions, p.principals}, p.reading, true)
+			w.Policy.Reasons = e.resultReasons(And{p.permissions, p.principals}, p.mode, true)
 		}
 		return w
 	}
 	nearest := 0
 	for i := range s.policies {
 		p := &s.policies[i]
-		size, ok := p.size(clauses - w.Spent)
+		size, ok := p.countClauses(clauses - w.Spent)
 		if !ok {
 			break
 		}
 		w.Spent += size
 		w.Looked++
-		reasons := e.blame(And{p.permissions, p.principals}, p.reading, true)
-		if d := distance(reasons); i == 0 || d < nearest {
+		reasons := e.mismatchReasons(And{p.permissions, p.principals}, p.mode, true)
+		if d := matchDistance(reasons); i == 0 || d < nearest {
 			nearest = d
-			w.Policy = PolicyExplanation{Policy: p.name, Source: p.onMatch.Source, Action: p.onMatch.Action, Reasons: reasons}
+			w.Policy = PolicyExplanation{Policy: p.name, Source: p.matchDecision.Source, Action: p.matchDecision.Action, Reasons: reasons}
 		}
 	}
 	return w
@@ -69,16 +69,16 @@ func (s *PolicySet) Decisions() iter.Seq[Decision] {
 			return
 		}
 		for i := range s.policies {
-			if !yield(s.policies[i].onMatch) {
+			if !yield(s.policies[i].matchDecision) {
 				return
 			}
 		}
-		yield(s.onMiss)
+		yield(s.defaultDecision)
 	}
 }
 
 // size counts a policy's clauses; false: there are more than limit.
-func (p *policy) size(limit int) (n int, ok bool) {
+func (p *compiledPolicy) countClauses(limit int) (n int, ok bool) {
 	var walk func(Clause) bool
 	parts := func(list []Clause) bool {
 		for _, c := range list {
@@ -107,9 +107,9 @@ func (p *policy) size(limit int) (n int, ok bool) {
 }
 
 // joined puts alternatives together, some of them if there are many.
-func joined(all []string, joiner string, listed int) string {
-	if listed > 0 && len(all) > listed+1 {
-		return strings.Join(all[:listed], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-listed)
+func joinAbbreviated(all []string, joiner string, limit int) string {
+	if limit > 0 && len(all) > limit+1 {
+		return strings.Join(all[:limit], joiner) + fmt.Sprintf("%s%d more", joiner, len(all)-limit)
 	}
 	return strings.Join(all, joiner)
 }

@@ -10,12 +10,12 @@ import (
 )
 
 // What a log line says of a denial is about the policy that the request came nearest to, wherever that stands.
-func TestWhyIsAboutTheNearest(t *testing.T) {
+func TestWhyReportsNearestPolicy(t *testing.T) {
 	is := func(name string) Clause { return &Header{Name: name, Pattern: Exact("yes")} }
 	policy := func(name string, clauses ...Clause) Policy {
 		return Policy{Name: name, Permissions: []Clause{And(clauses)}, Principals: []Clause{Always{}}}
 	}
-	s := compiled(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")), policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
+	s := mustCompileSet(Allow, policy("a", is("x-a"), is("x-b"), is("x-c")), policy("b", is("x-a")), policy("c", is("x-a"), is("x-b")), policy("d", is("x-d")))
 	r := &Request{HTTP: true, Method: "GET", Path: "/", Headers: mapHeaders{}}
 	if w := s.Why(r, 1000); w.Policy.Policy != "b" || w.Looked != 4 || w.Policies != 4 || len(w.Policy.Reasons) != 1 {
 		t.Errorf("%+v", w)
@@ -30,9 +30,9 @@ func TestWhyIsAboutTheNearest(t *testing.T) {
 }
 
 // The first line of an explanation is the verdict.
-func TestExplanationsBeginWithTheVerdict(t *testing.T) {
+func TestExplanationStartsWithDecision(t *testing.T) {
 	get := Policy{Name: "get", Permissions: []Clause{&Header{Name: ":method", Pattern: Exact("GET")}}, Principals: []Clause{Always{}}}
-	allow, deny := compiled(Allow, get), compiled(Deny, get)
+	allow, deny := mustCompileSet(Allow, get), mustCompileSet(Deny, get)
 	for _, c := range []struct {
 		chain     Chain
 		get, post string
@@ -48,16 +48,16 @@ func TestExplanationsBeginWithTheVerdict(t *testing.T) {
 			if first != want {
 				t.Errorf("%s: %q, want %q", method, first, want)
 			}
-			said := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
-			if asks := strings.Contains(said, "extension provider"); asks != strings.Contains(want, "provider") || strings.HasPrefix(said, "allowed") != strings.HasPrefix(want, "allowed") {
-				t.Errorf("%s: %q, and the explanation says %q", method, said, want)
+			formatted := c.chain.Decide(&Request{HTTP: true, Method: method, Path: "/"}).String()
+			if mentionsProvider := strings.Contains(formatted, "extension provider"); mentionsProvider != strings.Contains(want, "provider") || strings.HasPrefix(formatted, "allowed") != strings.HasPrefix(want, "allowed") {
+				t.Errorf("%s: %q, and the explanation says %q", method, formatted, want)
 			}
 		}
 	}
 }
 
 // A reason says what there is in a form that tells a boolean from the text that is wanted, and a choice that is none is a plain list.
-func TestReasons(t *testing.T) {
+func TestReasonFormatting(t *testing.T) {
 	claim := func(v ValueTest) Clause { return &MetadataIs{Filter: "f", Path: []string{"k"}, Value: v} }
 	text := func(s string) ValueTest { return &ValueString{Exact(s)} }
 	header := func(name string) Clause { return &Header{Name: name, Pattern: Exact("1")} }
@@ -76,7 +76,7 @@ func TestReasons(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		x := compiled(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: oneMetadata{s}})
+		x := mustCompileSet(Allow, Policy{"p", []Clause{c.clause}, []Clause{Always{}}}).Explain(&Request{HTTP: true, Path: "/", Headers: mapHeaders{}, Metadata: fixedMetadata{s}})
 		var got []string
 		for _, r := range x.Policies[0].Reasons {
 			if r.AnyOf == nil && c.value != "" {
@@ -85,27 +85,27 @@ func TestReasons(t *testing.T) {
 				got = append(got, r.String())
 			}
 		}
-		if said := strings.Join(got, "; "); said != c.want {
-			t.Errorf("%+v of %v: %s, want %s", c.clause, c.value, said, c.want)
+		if formatted := strings.Join(got, "; "); formatted != c.want {
+			t.Errorf("%+v of %v: %s, want %s", c.clause, c.value, formatted, c.want)
 		}
 	}
 }
 
 // Why looks at a policy only if all of its clauses are within what may be spent, wherever they stand.
-func TestWhySpendsClauses(t *testing.T) {
-	many := wantsAny(minParts)
+func TestWhyRespectsClauseBudget(t *testing.T) {
+	many := anyHeaderIsOne(minIndexedAlternatives)
 	for name, c := range map[string]struct {
 		clause  Clause
 		clauses int // with the one of the principal
 	}{
-		"one":                 {wants("a"), 2},
-		"And":                 {And{wants("a"), wants("b")}, 3},
-		"Or":                  {Or{wants("a"), wants("b")}, 3},
-		"an Or with an index": {many, minParts + 1},
-		"Not":                 {&Not{And{wants("a"), wants("b")}}, 3},
+		"one":                 {headerIsOne("a"), 2},
+		"And":                 {And{headerIsOne("a"), headerIsOne("b")}, 3},
+		"Or":                  {Or{headerIsOne("a"), headerIsOne("b")}, 3},
+		"an Or with an index": {many, minIndexedAlternatives + 1},
+		"Not":                 {&Not{And{headerIsOne("a"), headerIsOne("b")}}, 3},
 	} {
-		s := compiled(Allow, asks("p", c.clause))
-		for _, r := range []*Request{having(), having("a", "b", "0")} {
+		s := mustCompileSet(Allow, policyWith("p", c.clause))
+		for _, r := range []*Request{requestWithHeaders(), requestWithHeaders("a", "b", "0")} {
 			d := s.Decide(r)
 			full := s.Explain(r).Policies[0]
 			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 || !reflect.DeepEqual(w.Policy, full) {
@@ -122,20 +122,20 @@ func TestWhySpendsClauses(t *testing.T) {
 			}
 		}
 	}
-	s := compiled(Allow, asks("a", wants("a")), asks("b", many), asks("c", wants("c")))
-	if w := s.Why(having(), 6); w.Looked != 1 || w.Spent != 2 {
+	s := mustCompileSet(Allow, policyWith("a", headerIsOne("a")), policyWith("b", many), policyWith("c", headerIsOne("c")))
+	if w := s.Why(requestWithHeaders(), 6); w.Looked != 1 || w.Spent != 2 {
 		t.Errorf("it goes on after a policy that is too large: %+v", w)
 	}
-	if w := s.Why(having(), minParts+2); w.Looked != 1 {
+	if w := s.Why(requestWithHeaders(), minIndexedAlternatives+2); w.Looked != 1 {
 		t.Errorf("what is spent on one policy is left for the next: %+v", w)
 	}
-	if w := (*PolicySet)(nil).Why(having(), 1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
+	if w := (*PolicySet)(nil).Why(requestWithHeaders(), 1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
 		t.Errorf("of a nil set: %+v", w)
 	}
 }
 
 // Why quotes three alternatives, or four rather than "1 more". An explanation has all.
-func TestWhyQuotesFewAlternatives(t *testing.T) {
+func TestWhyAbbreviatesAlternatives(t *testing.T) {
 	for n, want := range map[int]string{
 		2: `"0" or "1"`,
 		4: `"0" or "1" or "2" or "3"`,
@@ -145,11 +145,11 @@ func TestWhyQuotesFewAlternatives(t *testing.T) {
 		for i := range n {
 			methods = append(methods, &Header{Name: ":method", Pattern: Exact(fmt.Sprint(i))})
 		}
-		s := compiled(Allow, asks("p", methods))
-		if got := s.Why(having(), 100).Policy.Reasons[0].Wanted; got != want {
+		s := mustCompileSet(Allow, policyWith("p", methods))
+		if got := s.Why(requestWithHeaders(), 100).Policy.Reasons[0].Wanted; got != want {
 			t.Errorf("Why: %s, want %s", got, want)
 		}
-		if got := s.Explain(having()).Policies[0].Reasons[0].Wanted; strings.Count(got, `"`) != 2*n {
+		if got := s.Explain(requestWithHeaders()).Policies[0].Reasons[0].Wanted; strings.Count(got, `"`) != 2*n {
 			t.Errorf("Explain: %s, want all %d", got, n)
 		}
 	}

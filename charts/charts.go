@@ -12,11 +12,11 @@ import (
 // The prefix all: takes the files whose names begin with _ and . too, as Helm does.
 //
 //go:embed all:waypoint
-var files embed.FS
+var chartFiles embed.FS
 
 // Waypoint returns the chart's directory.
 func Waypoint() fs.FS {
-	sub, err := fs.Sub(files, "waypoint")
+	sub, err := fs.Sub(chartFiles, "waypoint")
 	if err != nil {
 		panic(err) // only for a path that is not valid, and this one is constant
 	}

@@ -9,11 +9,11 @@ import (
 )
 
 // The chart, the image that it names and the program are released under one version.
-func TestVersions(t *testing.T) {
+func TestVersionsMatch(t *testing.T) {
 	found := map[string][]string{}
 	for file, pattern := range map[string]string{
 		"charts/waypoint/Chart.yaml": `(?m)^appVersion: (.*)$`,
-		"internal/cli/version.go":  `(?m)^var version = "(.*)"$`,
+		"internal/cli/version.go":    `(?m)^var version = "(.*)"$`,
 		"Makefile":                   `(?m)^VERSION \?= (.*)$`,
 	} {
 		raw, err := os.ReadFile(filepath.Join("..", file))

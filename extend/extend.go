@@ -40,9 +40,9 @@ import (
 
 // Extension is a filter that a program has, by its name. It is immutable.
 type Extension struct {
-	name       string
-	make       func(config []byte) (*Instance, error)
-	collectors []prometheus.Collector
+	name        string
+	newInstance func(config []byte) (*Instance, error)
+	collectors  []prometheus.Collector
 }
 
 // Name is what a WasmPlugin calls it: oci://gowaypoint.invalid/NAME.
@@ -62,7 +62,7 @@ func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.c
 
 // New makes the filter for one place in the configuration, where config, JSON, is its pluginConfig; empty: there is none. It is for the proxy and for
 // extendtest.
-func (e Extension) New(config []byte) (*Instance, error) { return e.make(config) }
+func (e Extension) New(config []byte) (*Instance, error) { return e.newInstance(config) }
 
 // Instance is a filter in one place. One of its fields is set. It serves many requests at the same time.
 type Instance struct {
@@ -108,7 +108,7 @@ type Reply struct {
 // has, the endpoint is no longer waited for: [http.TimeoutHandler] works. If the endpoint's answer breaks off, next panics with [http.ErrAbortHandler], as
 // httputil.ReverseProxy does; on a goroutine that the middleware has started it returns. The client sees either as a failure.
 func Middleware[C any](name string, configure func(C) func(http.Handler) http.Handler) Extension {
-	return extension(name, func(c C) (*Instance, error) {
+	return newExtension(name, func(c C) (*Instance, error) {
 		m := configure(c)
 		if m == nil {
 			return nil, errors.New("the configure function returned a nil middleware")
@@ -119,14 +119,14 @@ func Middleware[C any](name string, configure func(C) func(http.Handler) http.Ha
 
 // Filter makes a filter that sees heads only, and costs least. name and configure are as for [Middleware].
 func Filter[C any](name string, configure func(C) Hooks) Extension {
-	return extension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
+	return newExtension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
 }
 
-func extension[C any](name string, configure func(C) (*Instance, error)) Extension {
+func newExtension[C any](name string, configure func(C) (*Instance, error)) Extension {
 	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
 		panic(fmt.Sprintf("extend: invalid name %q: must contain only lowercase letters, digits and hyphens", name))
 	}
-	return Extension{name: name, make: func(config []byte) (*Instance, error) {
+	return Extension{name: name, newInstance: func(config []byte) (*Instance, error) {
 		var c C
 		if len(bytes.TrimSpace(config)) > 0 {
 			d := json.NewDecoder(bytes.NewReader(config))

@@ -11,22 +11,22 @@ import (
 )
 
 // archives packs each binary with its documents.
-func (r *release) archives(about []document) error {
+func (r *release) writeArchives(docs []document) error {
 	for _, t := range r.targets {
-		binary, err := os.ReadFile(r.binary(t))
+		binary, err := os.ReadFile(r.binaryPath(t))
 		if err != nil {
 			return err
 		}
-		folder := "gowaypoint_" + r.version + "_" + t.os + "_" + t.arch
-		pack, extension := r.tarball, ".tar.gz"
+		dir := "gowaypoint_" + r.version + "_" + t.os + "_" + t.arch
+		pack, extension := r.packTarball, ".tar.gz"
 		if t.os == "windows" {
-			pack, extension = r.zip, ".zip"
+			pack, extension = r.packZip, ".zip"
 		}
-		packed, err := pack(folder, t.program(), binary, about)
+		packed, err := pack(dir, t.binaryName(), binary, docs)
 		if err != nil {
 			return err
 		}
-		if err := write(r.file(t.os+"_"+t.arch+extension), packed); err != nil {
+		if err := writeArtifact(r.artifactPath(t.os+"_"+t.arch+extension), packed); err != nil {
 			return err
 		}
 	}
@@ -34,21 +34,21 @@ func (r *release) archives(about []document) error {
 }
 
 // each calls add for the program and its documents.
-func each(program string, binary []byte, about []document, add func(name string, mode fs.FileMode, data []byte) error) error {
-	err := add(program, 0o755, binary)
-	for _, d := range about {
-		if d.archive != "" {
-			err = errors.Join(err, add(d.archive, 0o644, d.data))
+func forEachArchiveFile(binaryName string, binary []byte, docs []document, add func(name string, mode fs.FileMode, data []byte) error) error {
+	err := add(binaryName, 0o755, binary)
+	for _, d := range docs {
+		if d.archivePath != "" {
+			err = errors.Join(err, add(d.archivePath, 0o644, d.data))
 		}
 	}
 	return err
 }
 
-func (r *release) tarball(folder, program string, binary []byte, about []document) ([]byte, error) {
+func (r *release) packTarball(dir, binaryName string, binary []byte, docs []document) ([]byte, error) {
 	var plain bytes.Buffer
 	w := tar.NewWriter(&plain)
-	err := each(program, binary, about, func(name string, mode fs.FileMode, data []byte) error {
-		err := w.WriteHeader(&tar.Header{Name: folder + "/" + name, Mode: int64(mode), Size: int64(len(data)), ModTime: r.date, Typeflag: tar.TypeReg})
+	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
+		err := w.WriteHeader(&tar.Header{Name: dir + "/" + name, Mode: int64(mode), Size: int64(len(data)), ModTime: r.date, Typeflag: tar.TypeReg})
 		if err != nil {
 			return err
 		}
@@ -58,14 +58,14 @@ func (r *release) tarball(folder, program string, binary []byte, about []documen
 	if err := errors.Join(err, w.Close()); err != nil {
 		return nil, err
 	}
-	return r.compress(plain.Bytes())
+	return r.gzipBytes(plain.Bytes())
 }
 
-func (r *release) zip(folder, program string, binary []byte, about []document) ([]byte, error) {
+func (r *release) packZip(dir, binaryName string, binary []byte, docs []document) ([]byte, error) {
 	var out bytes.Buffer
 	w := zip.NewWriter(&out)
-	err := each(program, binary, about, func(name string, mode fs.FileMode, data []byte) error {
-		h := &zip.FileHeader{Name: folder + "/" + name, Method: zip.Deflate, Modified: r.date}
+	err := forEachArchiveFile(binaryName, binary, docs, func(name string, mode fs.FileMode, data []byte) error {
+		h := &zip.FileHeader{Name: dir + "/" + name, Method: zip.Deflate, Modified: r.date}
 		h.SetMode(mode)
 		f, err := w.CreateHeader(h)
 		if err != nil {
@@ -78,7 +78,7 @@ func (r *release) zip(folder, program string, binary []byte, about []document) (
 	return out.Bytes(), err
 }
 
-func (r *release) compress(data []byte) ([]byte, error) {
+func (r *release) gzipBytes(data []byte) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := gzip.NewWriterLevel(&out, gzip.BestCompression)
 	if err != nil {

@@ -13,31 +13,31 @@ import (
 
 // The archives are unpacked with the programs that users have. Each binary is for its platform and needs no library; those that can run here do their main jobs.
 func TestArchives(t *testing.T) {
-	for _, target := range platforms(t) {
+	for _, target := range releasedTargets(t) {
 		t.Run(target.os+"_"+target.arch, func(t *testing.T) {
 			dir := t.TempDir()
 			if target.os == "windows" {
-				archive, _ := made(t, "gowaypoint_VERSION_windows_amd64.zip")
-				output(t, tool(t, "unzip", "unzip"), "-q", archive, "-d", dir)
+				archive, _ := releaseArtifact(t, "gowaypoint_VERSION_windows_amd64.zip")
+				mustRun(t, requireTool(t, "unzip", "unzip"), "-q", archive, "-d", dir)
 			} else {
-				archive, _ := made(t, "gowaypoint_VERSION_"+target.os+"_"+target.arch+".tar.gz")
-				output(t, "tar", "-xzf", archive, "-C", dir)
+				archive, _ := releaseArtifact(t, "gowaypoint_VERSION_"+target.os+"_"+target.arch+".tar.gz")
+				mustRun(t, "tar", "-xzf", archive, "-C", dir)
 			}
-			_, version := made(t, "")
-			folder := filepath.Join(dir, "gowaypoint_"+version+"_"+target.os+"_"+target.arch)
+			_, version := releaseArtifact(t, "")
+			unpacked := filepath.Join(dir, "gowaypoint_"+version+"_"+target.os+"_"+target.arch)
 			for _, name := range []string{"LICENSE", "THIRD-PARTY-LICENSES", "README.md", "man/waypoint-authz-check.1", "completions/_waypoint"} {
-				if len(read(t, filepath.Join(folder, name))) == 0 {
+				if len(readFile(t, filepath.Join(unpacked, name))) == 0 {
 					t.Errorf("%s is empty", name)
 				}
 			}
-			binary := filepath.Join(folder, target.program())
+			binary := filepath.Join(unpacked, target.binaryName())
 			if info, err := os.Stat(binary); err != nil || info.Mode().Perm() != 0o755 {
 				t.Errorf("the program: %v, mode %v", err, info.Mode())
 			}
 			switch target.os {
 			case "linux":
-				static(t, binary, target.arch)
-				works(t, version, emulated(t, binary, target.arch)...)
+				checkStaticELF(t, binary, target.arch)
+				smokeTest(t, version, commandForArch(t, binary, target.arch)...)
 			case "darwin":
 				f, err := macho.Open(binary)
 				if err != nil {
@@ -47,7 +47,7 @@ func TestArchives(t *testing.T) {
 				if want := map[string]macho.Cpu{"amd64": macho.CpuAmd64, "arm64": macho.CpuArm64}[target.arch]; f.Cpu != want || f.Type != macho.TypeExec {
 					t.Errorf("a %v for %v", f.Type, f.Cpu)
 				}
-				if target.arch == "arm64" && !signed(f) {
+				if target.arch == "arm64" && !hasCodeSignature(f) {
 					t.Error("not signed: macOS ends such a program at its start")
 				}
 			case "windows":
@@ -65,7 +65,7 @@ func TestArchives(t *testing.T) {
 }
 
 // static fails unless the binary is for the architecture and needs no loader.
-func static(t *testing.T, binary, arch string) {
+func checkStaticELF(t *testing.T, binary, arch string) {
 	t.Helper()
 	f, err := elf.Open(binary)
 	if err != nil {
@@ -83,7 +83,7 @@ func static(t *testing.T, binary, arch string) {
 }
 
 // signed tells whether a program has a signature, if only one that names nobody.
-func signed(f *macho.File) bool {
+func hasCodeSignature(f *macho.File) bool {
 	const codeSignature = 0x1d // LC_CODE_SIGNATURE
 	for _, l := range f.Loads {
 		if raw := l.Raw(); f.ByteOrder.Uint32(raw) == codeSignature {
@@ -94,15 +94,15 @@ func signed(f *macho.File) bool {
 }
 
 // emulated is the command that runs a binary here: that of another architecture under QEMU.
-func emulated(t *testing.T, binary, arch string) []string {
+func commandForArch(t *testing.T, binary, arch string) []string {
 	t.Helper()
 	if arch == runtime.GOARCH {
 		return []string{binary}
 	}
-	return []string{tool(t, map[string]string{"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"}[arch], "qemu-user"), binary}
+	return []string{requireTool(t, map[string]string{"amd64": "qemu-x86_64", "arm64": "qemu-aarch64"}[arch], "qemu-user"), binary}
 }
 
-const policy = `apiVersion: security.istio.io/v1
+const policyYAML = `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
 spec:
@@ -111,22 +111,22 @@ spec:
 `
 
 // works runs what a new user runs first: the version, a test of a policy, and the demo with a request that is allowed and one that is not.
-func works(t *testing.T, version string, program ...string) {
+func smokeTest(t *testing.T, version string, command ...string) {
 	t.Helper()
-	if got := output(t, append(program, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") || strings.Contains(got, "unknown") {
+	if got := mustRun(t, append(command, "version")...); !strings.HasPrefix(got, "gowaypoint "+version+" (revision ") || strings.Contains(got, "unknown") {
 		t.Errorf("waypoint version: %s", got)
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "policy.yaml"), []byte(policy), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "policy.yaml"), []byte(policyYAML), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for method, want := range map[string]string{"GET": "ALLOW", "POST": "DENY"} {
-		out, err := outputWithin(t, dir, nil, append(program, "authz", "check", "policy.yaml", "--method", method, "--path", "/")...)
+		out, err := runInDir(t, dir, nil, append(command, "authz", "check", "policy.yaml", "--method", method, "--path", "/")...)
 		if !strings.HasPrefix(out, want) {
 			t.Errorf("%s: %s, %v", method, out, err)
 		}
 	}
-	out, err := outputWithin(t, dir, nil, append(program, "demo", "--once")...)
+	out, err := runInDir(t, dir, nil, append(command, "demo", "--once")...)
 	if err != nil || !strings.Contains(out, "403") {
 		t.Errorf("waypoint demo --once: %s, %v", out, err)
 	}

@@ -11,11 +11,11 @@ import (
 )
 
 // A containerd of the test's own takes the image with the command that `kind load image-archive` gives to a node. Docker's newer image store is containerd too.
-func TestContainerd(t *testing.T) {
+func TestContainerdImportsImage(t *testing.T) {
 	if os.Getuid() != 0 && os.Getenv("CI") != "true" {
 		t.Skip("NOT TRIED: containerd needs root")
 	}
-	daemon, dir := tool(t, "containerd", "containerd"), t.TempDir()
+	daemon, dir := requireTool(t, "containerd", "containerd"), t.TempDir()
 	socket, config := filepath.Join(dir, "socket"), filepath.Join(dir, "config.toml")
 	settings := fmt.Sprintf(`version = 2
 root = "%[1]s/root"
@@ -38,7 +38,7 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 		_ = c.Wait()
 	}()
 	ctr := func(args ...string) (string, error) {
-		return outputWithin(t, dir, nil, append([]string{"ctr", "--address", socket, "--namespace", "k8s.io"}, args...)...)
+		return runInDir(t, dir, nil, append([]string{"ctr", "--address", socket, "--namespace", "k8s.io"}, args...)...)
 	}
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(100 * time.Millisecond) {
 		_, err := ctr("version")
@@ -49,12 +49,12 @@ disabled_plugins = ["io.containerd.grpc.v1.cri"]
 			t.Fatal(err)
 		}
 	}
-	archive, version := made(t, "gowaypoint_VERSION_image.tar")
+	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
 	if out, err := ctr("images", "import", "--all-platforms", "--digests", "--snapshotter=native", archive); err != nil {
 		t.Fatal(out, err)
 	}
 	list, err := ctr("images", "ls", "name==docker.io/gowaypoint/waypoint:"+version)
-	if err != nil || !strings.Contains(list, "linux/"+strings.Join(architectures(platforms(t)), ",linux/")) {
+	if err != nil || !strings.Contains(list, "linux/"+strings.Join(linuxArchitectures(releasedTargets(t)), ",linux/")) {
 		t.Errorf("containerd has %s, %v", list, err)
 	}
 }

@@ -20,27 +20,27 @@ import (
 
 // document is a file that comes with the binary.
 type document struct {
-	archive string // its path in an archive
-	system  string // its path in a package; "" is none
-	data    []byte
+	archivePath string // its path in an archive
+	installPath string // its path in a package; "" is none
+	data        []byte
 }
 
 // documents are the man pages, the completions and what licences ask to be told.
-func (r *release) documents(ctx context.Context) ([]document, error) {
+func (r *release) collectDocuments(ctx context.Context) ([]document, error) {
 	var all []document
 	for _, name := range []string{"LICENSE", "README.md"} {
-		data, err := os.ReadFile(filepath.Join(r.root, name))
+		data, err := os.ReadFile(filepath.Join(r.checkoutDir, name))
 		if err != nil {
 			return nil, err
 		}
-		all = append(all, document{archive: name, data: linked(data, r.version)})
+		all = append(all, document{archivePath: name, data: absolutizeLinks(data, r.version)})
 	}
 	// A binary for this machine tells about itself.
-	host, pages := filepath.Join(r.work, "waypoint"), filepath.Join(r.work, "man")
-	if _, err := r.command(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host, "./cmd/waypoint"); err != nil {
+	host, pages := filepath.Join(r.workDir, "waypoint"), filepath.Join(r.workDir, "man")
+	if _, err := r.runCommand(ctx, nil, "go", "build", "-trimpath", "-tags", "grpcnotrace,man", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", host, "./cmd/waypoint"); err != nil {
 		return nil, err
 	}
-	if _, err := r.command(ctx, nil, host, "man", pages); err != nil {
+	if _, err := r.runCommand(ctx, nil, host, "man", pages); err != nil {
 		return nil, err
 	}
 	files, err := os.ReadDir(pages)
@@ -52,7 +52,7 @@ func (r *release) documents(ctx context.Context) ([]document, error) {
 		if err != nil {
 			return nil, err
 		}
-		packed, err := r.compress(page)
+		packed, err := r.gzipBytes(page)
 		if err != nil {
 			return nil, err
 		}
@@ -64,21 +64,21 @@ func (r *release) documents(ctx context.Context) ([]document, error) {
 		{"fish", "waypoint.fish", "/usr/share/fish/vendor_completions.d/waypoint.fish"},
 		{"powershell", "waypoint.ps1", ""},
 	} {
-		script, err := r.command(ctx, nil, host, "completion", c.shell)
+		script, err := r.runCommand(ctx, nil, host, "completion", c.shell)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, document{"completions/" + c.archive, c.system, []byte(script)})
 	}
-	licences, err := r.licences(ctx)
+	licenses, err := r.thirdPartyLicenses(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return append(all, document{"THIRD-PARTY-LICENSES", "/usr/share/doc/gowaypoint/copyright", append(slices.Clone(all[0].data), licences...)}), nil
+	return append(all, document{"THIRD-PARTY-LICENSES", "/usr/share/doc/gowaypoint/copyright", append(slices.Clone(all[0].data), licenses...)}), nil
 }
 
 // relative is a link of a page to another file of the checkout.
-var relative = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
+var relativeLink = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
 
 // relativeImage matches an image whose file is in the checkout.
 var relativeImage = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
@@ -86,16 +86,16 @@ var relativeImage = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
 // linked rewrites a page's relative links to the release's tag on GitHub,
 // because an archive does not contain the other files. Images need the raw
 // file rather than GitHub's page for it.
-func linked(page []byte, version string) []byte {
+func absolutizeLinks(page []byte, version string) []byte {
 	page = relativeImage.ReplaceAll(page, []byte("$1(https://github.com/gowaypoint/gowaypoint/raw/v"+version+"/$2)"))
-	return relative.ReplaceAll(page, []byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
+	return relativeLink.ReplaceAll(page, []byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
 }
 
 // modules are those that are linked into any of the binaries, sorted by path.
-func (r *release) modules() ([]*debug.Module, error) {
+func (r *release) linkedModules() ([]*debug.Module, error) {
 	all := map[string]*debug.Module{}
 	for _, t := range r.targets {
-		info, err := buildinfo.ReadFile(r.binary(t))
+		info, err := buildinfo.ReadFile(r.binaryPath(t))
 		if err != nil {
 			return nil, err
 		}
@@ -110,19 +110,19 @@ func (r *release) modules() ([]*debug.Module, error) {
 }
 
 // aboutRights are the names of files that have to come with a program.
-var aboutRights = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice)`)
+var licenseFilePattern = regexp.MustCompile(`(?i)^(licen[sc]e|copying|notice)`)
 
 // rights are a module's files about licences, by name.
-func (r *release) rights(ctx context.Context, modules []*debug.Module) (map[string][]document, error) {
+func (r *release) licenseFiles(ctx context.Context, modules []*debug.Module) (map[string][]document, error) {
 	args := []string{"go", "mod", "download", "-json"}
 	for _, m := range modules {
 		args = append(args, m.Path+"@"+m.Version)
 	}
-	list, err := r.command(ctx, nil, args...)
+	list, err := r.runCommand(ctx, nil, args...)
 	if err != nil {
 		return nil, err
 	}
-	folders := map[string]string{}
+	dirs := map[string]string{}
 	for d := json.NewDecoder(strings.NewReader(list)); ; {
 		var m struct{ Path, Dir string }
 		if err := d.Decode(&m); errors.Is(err, io.EOF) {
@@ -130,43 +130,43 @@ func (r *release) rights(ctx context.Context, modules []*debug.Module) (map[stri
 		} else if err != nil {
 			return nil, err
 		}
-		folders[m.Path] = m.Dir
+		dirs[m.Path] = m.Dir
 	}
 	out := map[string][]document{}
 	for _, m := range modules {
-		names, err := os.ReadDir(folders[m.Path])
+		names, err := os.ReadDir(dirs[m.Path])
 		if err != nil {
 			return nil, err
 		}
-		found := slices.DeleteFunc(names, func(f os.DirEntry) bool { return f.IsDir() || !aboutRights.MatchString(f.Name()) })
+		found := slices.DeleteFunc(names, func(f os.DirEntry) bool { return f.IsDir() || !licenseFilePattern.MatchString(f.Name()) })
 		if len(found) == 0 {
 			return nil, fmt.Errorf("module %s has no license file", m.Path)
 		}
 		for _, f := range found {
-			text, err := os.ReadFile(filepath.Join(folders[m.Path], f.Name()))
+			text, err := os.ReadFile(filepath.Join(dirs[m.Path], f.Name()))
 			if err != nil {
 				return nil, err
 			}
-			out[m.Path] = append(out[m.Path], document{archive: f.Name(), data: text})
+			out[m.Path] = append(out[m.Path], document{archivePath: f.Name(), data: text})
 		}
 	}
 	return out, nil
 }
 
 // licences are the texts of the modules that are linked in, as these ask for.
-func (r *release) licences(ctx context.Context) ([]byte, error) {
-	modules, err := r.modules()
+func (r *release) thirdPartyLicenses(ctx context.Context) ([]byte, error) {
+	modules, err := r.linkedModules()
 	if err != nil {
 		return nil, err
 	}
-	rights, err := r.rights(ctx, modules)
+	filesByModule, err := r.licenseFiles(ctx, modules)
 	if err != nil {
 		return nil, err
 	}
 	var out bytes.Buffer
 	for _, m := range modules {
-		for _, f := range rights[m.Path] {
-			fmt.Fprintf(&out, "\n%s\n%s %s: %s\n\n%s", strings.Repeat("=", 80), m.Path, m.Version, f.archive, f.data)
+		for _, f := range filesByModule[m.Path] {
+			fmt.Fprintf(&out, "\n%s\n%s %s: %s\n\n%s", strings.Repeat("=", 80), m.Path, m.Version, f.archivePath, f.data)
 		}
 	}
 	return out.Bytes(), nil

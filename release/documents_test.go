@@ -8,13 +8,13 @@ import (
 )
 
 // The README of an archive leads to files that are elsewhere.
-func TestLinked(t *testing.T) {
-	got := string(linked([]byte("[a](docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e](LICENSE)"), "1.2.3"))
+func TestAbsolutizeLinks(t *testing.T) {
+	got := string(absolutizeLinks([]byte("[a](docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e](LICENSE)"), "1.2.3"))
 	const at = "https://github.com/gowaypoint/gowaypoint/blob/v1.2.3/"
 	if got != "[a]("+at+"docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e]("+at+"LICENSE)" {
 		t.Error(got)
 	}
-	got = string(linked([]byte("![a](docs/a.png)"), "1.2.3"))
+	got = string(absolutizeLinks([]byte("![a](docs/a.png)"), "1.2.3"))
 	if want := "![a](https://github.com/gowaypoint/gowaypoint/raw/v1.2.3/docs/a.png)"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -22,22 +22,22 @@ func TestLinked(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range regexp.MustCompile(`\]\(([^)]+)\)`).FindAllSubmatch(linked(page, "1.2.3"), -1) {
+	for _, m := range regexp.MustCompile(`\]\(([^)]+)\)`).FindAllSubmatch(absolutizeLinks(page, "1.2.3"), -1) {
 		if target := string(m[1]); !strings.HasPrefix(target, "https://") && !strings.HasPrefix(target, "#") {
 			t.Errorf("the link to %s is dead in an archive", target)
 		}
 	}
 }
 
-func TestLicence(t *testing.T) {
+func TestDetectLicense(t *testing.T) {
 	apache, err := os.ReadFile("../LICENSE")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := licence([]document{{data: apache}, {data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
+	if got := detectLicense([]document{{data: apache}, {data: []byte("This product has parts of others.")}}); got != "Apache-2.0" {
 		t.Error(got)
 	}
-	if got := licence([]document{{data: []byte("All rights reserved.")}}); got != "" {
+	if got := detectLicense([]document{{data: []byte("All rights reserved.")}}); got != "" {
 		t.Error(got)
 	}
 }

@@ -13,68 +13,68 @@ import (
 )
 
 // content is the part of a manifest that the tests look at.
-type content struct {
+type ociManifest struct {
 	Config struct{ MediaType, Digest string }
 	Layers []struct{ MediaType, Digest string }
 }
 
 // blob is a file of what skopeo has copied to a folder: it is named after its digest, which skopeo has compared.
-func blob(dir, digest string) string {
+func blobPath(dir, digest string) string {
 	return filepath.Join(dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
 // indexed is how many images the index lists. An image for one architecture has no index.
-func indexed(t *testing.T) int {
+func indexEntryCount(t *testing.T) int {
 	t.Helper()
-	if n := len(architectures(platforms(t))); n > 1 {
+	if n := len(linuxArchitectures(releasedTargets(t))); n > 1 {
 		return n
 	}
 	return 0
 }
 
 // skopeo reads the archive as podman does, each platform alone and both as an index, and in the older form that `docker load` takes. What comes out starts as a container would.
-func TestImage(t *testing.T) {
-	skopeo := tool(t, "skopeo", "skopeo")
-	archive, version := made(t, "gowaypoint_VERSION_image.tar")
-	copied := func(source string, more ...string) string {
+func TestImageLoadsAndRuns(t *testing.T) {
+	skopeo := requireTool(t, "skopeo", "skopeo")
+	archive, version := releaseArtifact(t, "gowaypoint_VERSION_image.tar")
+	skopeoCopy := func(source string, more ...string) string {
 		dir := t.TempDir()
-		output(t, append(append([]string{skopeo, "copy", "--quiet", "--insecure-policy"}, more...), source, "dir:"+dir)...)
+		mustRun(t, append(append([]string{skopeo, "copy", "--quiet", "--insecure-policy"}, more...), source, "dir:"+dir)...)
 		return dir
 	}
-	both := copied("oci-archive:"+archive, "--all")
+	both := skopeoCopy("oci-archive:"+archive, "--all")
 	var index struct {
 		Manifests []struct {
 			Platform struct{ Architecture, OS string }
 		}
 	}
-	if err := json.Unmarshal(read(t, filepath.Join(both, "manifest.json")), &index); err != nil || len(index.Manifests) != indexed(t) {
+	if err := json.Unmarshal(readFile(t, filepath.Join(both, "manifest.json")), &index); err != nil || len(index.Manifests) != indexEntryCount(t) {
 		t.Fatalf("index %+v, %v", index, err)
 	}
-	for _, arch := range architectures(platforms(t)) {
+	for _, arch := range linuxArchitectures(releasedTargets(t)) {
 		t.Run(arch, func(t *testing.T) {
-			var m content
+			var m ociManifest
 			tag := version
-			if indexed(t) > 0 {
+			if indexEntryCount(t) > 0 {
 				tag += "-" + arch
 			}
 			for source, dir := range map[string]string{
-				"the index":        copied("oci-archive:"+archive, "--override-arch", arch),
-				"a docker archive": copied("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
+				"the index":        skopeoCopy("oci-archive:"+archive, "--override-arch", arch),
+				"a docker archive": skopeoCopy("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
 			} {
-				if err := json.Unmarshal(read(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
+				if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
 					t.Fatalf("%s: manifest %+v, %v", source, m, err)
 				}
 				var config struct{ Architecture string }
-				if err := json.Unmarshal(read(t, blob(dir, m.Config.Digest)), &config); err != nil || config.Architecture != arch {
+				if err := json.Unmarshal(readFile(t, blobPath(dir, m.Config.Digest)), &config); err != nil || config.Architecture != arch {
 					t.Errorf("%s: architecture %q, %v", source, config.Architecture, err)
 				}
 				root := t.TempDir()
-				output(t, "tar", "-xf", blob(dir, m.Layers[0].Digest), "-C", root)
+				mustRun(t, "tar", "-xf", blobPath(dir, m.Layers[0].Digest), "-C", root)
 				agent := filepath.Join(root, "usr/local/bin/pilot-agent")
-				static(t, agent, arch)
+				checkStaticELF(t, agent, arch)
 				if arch == runtime.GOARCH && os.Getuid() == 0 {
-					contained(t, root, version)
-				} else if got := output(t, append(emulated(t, agent, arch), "version", "--short")...); got != version+"\n" {
+					runInChroot(t, root, version)
+				} else if got := mustRun(t, append(commandForArch(t, agent, arch), "version", "--short")...); got != version+"\n" {
 					t.Errorf("%s: version %q", source, got)
 				}
 			}
@@ -83,7 +83,7 @@ func TestImage(t *testing.T) {
 }
 
 // contained runs the image's program with nothing but the image around it, as the image's user.
-func contained(t *testing.T, root, version string) {
+func runInChroot(t *testing.T, root, version string) {
 	t.Helper()
 	if err := os.Chmod(root, 0o755); err != nil { //nolint:gosec // the image's user has to enter
 		t.Fatal(err)
@@ -99,36 +99,36 @@ func contained(t *testing.T, root, version string) {
 
 // `make image` works for a machine of another kind.
 func TestMakeImage(t *testing.T) {
-	arch := architectures(platforms(t))
+	arch := linuxArchitectures(releasedTargets(t))
 	other := arch[len(arch)-1]
-	skopeo, dir := tool(t, "skopeo", "skopeo"), t.TempDir()
-	if out, err := outputWithin(t, "..", nil, "make", "image", "ARCH="+other, "BIN="+dir); err != nil {
+	skopeo, dir := requireTool(t, "skopeo", "skopeo"), t.TempDir()
+	if out, err := runInDir(t, "..", nil, "make", "image", "ARCH="+other, "BIN="+dir); err != nil {
 		t.Fatal(out, err)
 	}
-	got := output(t, skopeo, "inspect", "--override-arch", other, "oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
+	got := mustRun(t, skopeo, "inspect", "--override-arch", other, "oci-archive:"+filepath.Join(dir, "waypoint-image.tar"))
 	if !strings.Contains(got, `"Architecture": "`+other+`"`) {
 		t.Errorf("skopeo inspect: %s", got)
 	}
 }
 
 // The chart's artefact is the packed chart. e2e/chart has Helm open such a package.
-func TestChart(t *testing.T) {
-	skopeo := tool(t, "skopeo", "skopeo")
-	packed, version := made(t, "waypoint-VERSION.tgz")
-	archive, _ := made(t, "gowaypoint_VERSION_chart.tar")
+func TestChartArtifact(t *testing.T) {
+	skopeo := requireTool(t, "skopeo", "skopeo")
+	packed, version := releaseArtifact(t, "waypoint-VERSION.tgz")
+	archive, _ := releaseArtifact(t, "gowaypoint_VERSION_chart.tar")
 	dir := t.TempDir()
-	output(t, skopeo, "copy", "--quiet", "--insecure-policy", "oci-archive:"+archive, "dir:"+dir)
-	var m content
-	if err := json.Unmarshal(read(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
+	mustRun(t, skopeo, "copy", "--quiet", "--insecure-policy", "oci-archive:"+archive, "dir:"+dir)
+	var m ociManifest
+	if err := json.Unmarshal(readFile(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
 		t.Fatalf("manifest %+v, %v", m, err)
 	}
 	if m.Config.MediaType != "application/vnd.cncf.helm.config.v1+json" || m.Layers[0].MediaType != "application/vnd.cncf.helm.chart.content.v1.tar+gzip" {
 		t.Errorf("Helm does not know %+v", m)
 	}
-	if !bytes.Equal(read(t, packed), read(t, blob(dir, m.Layers[0].Digest))) {
+	if !bytes.Equal(readFile(t, packed), readFile(t, blobPath(dir, m.Layers[0].Digest))) {
 		t.Error("the artifact has another chart")
 	}
-	if chart := output(t, "tar", "-xzOf", packed, "waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
+	if chart := mustRun(t, "tar", "-xzOf", packed, "waypoint/Chart.yaml"); !strings.Contains(chart, "\nversion: "+version+"\nappVersion: "+version+"\n") {
 		t.Errorf("Chart.yaml %s", chart)
 	}
 }

@@ -26,7 +26,7 @@ func main() {
 	platforms := flag.String("platforms", "", "platforms to build, such as linux/amd64,linux/arm64 (default: all "+
 		"release platforms)")
 	flag.Parse()
-	targets, err := chosen(*platforms)
+	targets, err := parseTargets(*platforms)
 	if err == nil {
 		err = run(ctx, targets, *root, *out, *version)
 	}
@@ -39,36 +39,36 @@ func main() {
 
 // release is one run.
 type release struct {
-	root    string // the checkout
-	out     string // where the result goes
-	work    string // what only this run needs
-	version string
-	date    time.Time
-	targets []target
+	checkoutDir string // the checkout
+	outDir      string // where the result goes
+	workDir     string // what only this run needs
+	version     string
+	date        time.Time
+	targets     []target
 }
 
 // target is a platform that binaries are made for.
 type target struct{ os, arch string }
 
 // all are the platforms of a release.
-var all = []target{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"}}
+var allTargets = []target{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "amd64"}, {"darwin", "arm64"}, {"windows", "amd64"}}
 
 func (t target) String() string { return t.os + "/" + t.arch }
 
 // chosen are the platforms of a list, in the order of a release; all for an empty one.
-func chosen(list string) ([]target, error) {
+func parseTargets(list string) ([]target, error) {
 	if list == "" {
-		return all, nil
+		return allTargets, nil
 	}
 	names := strings.Split(list, ",")
 	var out []target
-	for _, t := range all {
+	for _, t := range allTargets {
 		if slices.Contains(names, t.String()) {
 			out = append(out, t)
 		}
 	}
 	if len(out) != len(names) {
-		return nil, fmt.Errorf("invalid -platforms %s: supported platforms are %v", list, all)
+		return nil, fmt.Errorf("invalid -platforms %s: supported platforms are %v", list, allTargets)
 	}
 	return out, nil
 }
@@ -84,31 +84,31 @@ func run(ctx context.Context, targets []target, root, out, version string) error
 	if out == "" {
 		out = filepath.Join(root, "dist")
 	}
-	r := release{root: root, out: out, version: version, targets: targets}
-	if r.work, err = os.MkdirTemp("", "release-"); err != nil {
+	r := release{checkoutDir: root, outDir: out, version: version, targets: targets}
+	if r.workDir, err = os.MkdirTemp("", "release-"); err != nil {
 		return err
 	}
-	defer func() { _ = os.RemoveAll(r.work) }()
-	if r.date, err = r.epoch(ctx); err != nil {
+	defer func() { _ = os.RemoveAll(r.workDir) }()
+	if r.date, err = r.sourceDateEpoch(ctx); err != nil {
 		return err
 	}
-	if err := errors.Join(os.RemoveAll(r.out), os.MkdirAll(r.out, 0o755)); err != nil { //nolint:gosec // a release is for everybody
+	if err := errors.Join(os.RemoveAll(r.outDir), os.MkdirAll(r.outDir, 0o755)); err != nil { //nolint:gosec // a release is for everybody
 		return err
 	}
-	if err := r.binaries(ctx); err != nil {
+	if err := r.buildBinaries(ctx); err != nil {
 		return err
 	}
-	about, err := r.documents(ctx)
+	docs, err := r.collectDocuments(ctx)
 	if err != nil {
 		return err
 	}
 	for _, step := range []func() error{
-		func() error { return r.archives(about) },
-		func() error { return r.packages(about) },
-		func() error { return r.image(ctx) },
-		func() error { return r.chart(ctx) },
-		func() error { return r.sbom(ctx) },
-		r.checksums,
+		func() error { return r.writeArchives(docs) },
+		func() error { return r.writeDebPackages(docs) },
+		func() error { return r.writeImage(ctx) },
+		func() error { return r.writeChart(ctx) },
+		func() error { return r.writeSBOM(ctx) },
+		r.writeChecksums,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -118,11 +118,11 @@ func run(ctx context.Context, targets []target, root, out, version string) error
 }
 
 // epoch is the time that all files get.
-func (r *release) epoch(ctx context.Context) (time.Time, error) {
+func (r *release) sourceDateEpoch(ctx context.Context) (time.Time, error) {
 	text := os.Getenv("SOURCE_DATE_EPOCH")
 	if text == "" {
 		var err error
-		if text, err = r.command(ctx, nil, "git", "log", "-1", "--format=%ct"); err != nil {
+		if text, err = r.runCommand(ctx, nil, "git", "log", "-1", "--format=%ct"); err != nil {
 			return time.Time{}, fmt.Errorf("SOURCE_DATE_EPOCH is not set and the commit time cannot be read: %w", err)
 		}
 	}
@@ -131,9 +131,9 @@ func (r *release) epoch(ctx context.Context) (time.Time, error) {
 }
 
 // command runs a program in the checkout, and returns its output.
-func (r *release) command(ctx context.Context, env []string, args ...string) (string, error) {
+func (r *release) runCommand(ctx context.Context, env []string, args ...string) (string, error) {
 	c := exec.CommandContext(ctx, args[0], args[1:]...)
-	c.Dir, c.Env = r.root, append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
+	c.Dir, c.Env = r.checkoutDir, append(os.Environ(), "GOWORK=off", "CGO_ENABLED=0", "SOURCE_DATE_EPOCH="+strconv.FormatInt(r.date.Unix(), 10))
 	c.Env = append(c.Env, env...)
 	var out bytes.Buffer
 	c.Stdout, c.Stderr = &out, os.Stderr
@@ -143,23 +143,23 @@ func (r *release) command(ctx context.Context, env []string, args ...string) (st
 	return out.String(), nil
 }
 
-func (r *release) binary(t target) string {
-	return filepath.Join(r.work, t.os+"_"+t.arch, t.program())
+func (r *release) binaryPath(t target) string {
+	return filepath.Join(r.workDir, t.os+"_"+t.arch, t.binaryName())
 }
 
-func (t target) program() string {
+func (t target) binaryName() string {
 	if t.os == "windows" {
 		return "waypoint.exe"
 	}
 	return "waypoint"
 }
 
-func (r *release) binaries(ctx context.Context) error {
+func (r *release) buildBinaries(ctx context.Context) error {
 	for _, t := range r.targets {
 		fmt.Printf("building for %s\n", t)
 		// The commit is in the binary, for `waypoint version`. Where git cannot tell it, the build fails.
-		_, err := r.command(ctx, []string{"GOOS=" + t.os, "GOARCH=" + t.arch},
-			"go", "build", "-trimpath", "-tags=grpcnotrace", "-buildvcs=true", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", r.binary(t), "./cmd/waypoint")
+		_, err := r.runCommand(ctx, []string{"GOOS=" + t.os, "GOARCH=" + t.arch},
+			"go", "build", "-trimpath", "-tags=grpcnotrace", "-buildvcs=true", "-ldflags", "-s -w -X github.com/gowaypoint/gowaypoint/extend/program.version="+r.version, "-o", r.binaryPath(t), "./cmd/waypoint")
 		if err != nil {
 			return err
 		}
@@ -167,18 +167,18 @@ func (r *release) binaries(ctx context.Context) error {
 	return nil
 }
 
-func (r *release) image(ctx context.Context) error {
-	args := []string{"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out", r.file("image.tar")}
+func (r *release) writeImage(ctx context.Context) error {
+	args := []string{"go", "run", "-trimpath", "./charts/image", "-tag", "gowaypoint/waypoint:" + r.version, "-out", r.artifactPath("image.tar")}
 	// Docker's older store gives the name to the last one, and amd64 is what most of its machines are.
-	for _, arch := range slices.Backward(architectures(r.targets)) {
-		args = append(args, "-binary", r.binary(target{"linux", arch}))
+	for _, arch := range slices.Backward(linuxArchitectures(r.targets)) {
+		args = append(args, "-binary", r.binaryPath(target{"linux", arch}))
 	}
-	_, err := r.command(ctx, nil, args...)
+	_, err := r.runCommand(ctx, nil, args...)
 	return err
 }
 
 // architectures are those of the Linux platforms: what packages and the image are made for.
-func architectures(targets []target) (names []string) {
+func linuxArchitectures(targets []target) (names []string) {
 	for _, t := range targets {
 		if t.os == "linux" {
 			names = append(names, t.arch)
@@ -187,35 +187,35 @@ func architectures(targets []target) (names []string) {
 	return names
 }
 
-func (r *release) chart(ctx context.Context) error {
-	_, err := r.command(ctx, nil, "go", "run", "-trimpath", "./charts/image", "-chart", filepath.Join(r.out, "waypoint-"+r.version+".tgz"),
-		"-tag", "gowaypoint/charts/waypoint:"+r.version, "-out", r.file("chart.tar"))
+func (r *release) writeChart(ctx context.Context) error {
+	_, err := r.runCommand(ctx, nil, "go", "run", "-trimpath", "./charts/image", "-chart", filepath.Join(r.outDir, "waypoint-"+r.version+".tgz"),
+		"-tag", "gowaypoint/charts/waypoint:"+r.version, "-out", r.artifactPath("chart.tar"))
 	return err
 }
 
 // file is the path of a part of the release.
-func (r *release) file(part string) string {
-	return filepath.Join(r.out, "gowaypoint_"+r.version+"_"+part)
+func (r *release) artifactPath(suffix string) string {
+	return filepath.Join(r.outDir, "gowaypoint_"+r.version+"_"+suffix)
 }
 
-func (r *release) checksums() error {
-	files, err := os.ReadDir(r.out)
+func (r *release) writeChecksums() error {
+	files, err := os.ReadDir(r.outDir)
 	if err != nil {
 		return err
 	}
 	var sums strings.Builder
 	for _, f := range files {
-		data, err := os.ReadFile(filepath.Join(r.out, f.Name()))
+		data, err := os.ReadFile(filepath.Join(r.outDir, f.Name()))
 		if err != nil {
 			return err
 		}
 		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(data), f.Name())
 	}
-	fmt.Printf("%s contains %d files, built with %s\n", r.out, len(files)+1, runtime.Version())
-	return write(filepath.Join(r.out, "SHA256SUMS"), []byte(sums.String()))
+	fmt.Printf("%s contains %d files, built with %s\n", r.outDir, len(files)+1, runtime.Version())
+	return writeArtifact(filepath.Join(r.outDir, "SHA256SUMS"), []byte(sums.String()))
 }
 
 // write writes a file of the release, which everybody may read.
-func write(name string, data []byte) error {
+func writeArtifact(name string, data []byte) error {
 	return os.WriteFile(name, data, 0o644) //nolint:gosec // a release is no secret
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // README's first screen works in a fresh clone: the demo is asked from its first moment, answers as the page says, and ends by Ctrl-C.
-func TestFirstScreen(t *testing.T) {
+func TestReadmeQuickStart(t *testing.T) {
 	page, err := os.ReadFile("../README.md")
 	if err != nil {
 		t.Fatal(err)
@@ -26,11 +26,11 @@ func TestFirstScreen(t *testing.T) {
 		}
 	}
 	clone := t.TempDir() + "/gowaypoint"
-	output(t, "git", "-c", "safe.directory=*", "clone", "--quiet", here(t), clone)
+	mustRun(t, "git", "-c", "safe.directory=*", "clone", "--quiet", checkoutRoot(t), clone)
 
-	var said strings.Builder
+	var demoOutput strings.Builder
 	demo := exec.CommandContext(t.Context(), "make", "demo")
-	demo.Dir, demo.Stdout, demo.Stderr = clone, &said, &said
+	demo.Dir, demo.Stdout, demo.Stderr = clone, &demoOutput, &demoOutput
 	demo.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // as on a terminal, Ctrl-C is for all of them
 	if err := demo.Start(); err != nil {
 		t.Fatal(err)
@@ -41,7 +41,7 @@ func TestFirstScreen(t *testing.T) {
 		t.Fatalf("the page has %d requests", len(requests))
 	}
 	for _, r := range requests {
-		if got := answer(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") || r[3] != "200" && !strings.Contains(got, r[4]) {
+		if got := awaitResponse(t, r[1], r[2]); !strings.HasPrefix(got, r[3]+" ") || r[3] != "200" && !strings.Contains(got, r[4]) {
 			t.Errorf("%s: %s", r[0], got)
 		}
 	}
@@ -49,19 +49,19 @@ func TestFirstScreen(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = demo.Wait() // make ends by the signal
-	if text := said.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
+	if text := demoOutput.String(); strings.Contains(text, "panic") || strings.Contains(text, "\nError") {
 		t.Errorf("it ends with\n%s", text)
 	}
-	if out, err := outputWithin(t, clone, nil, "make", "build"); err != nil {
+	if out, err := runInDir(t, clone, nil, "make", "build"); err != nil {
 		t.Fatal(out, err)
 	}
-	if got := output(t, clone+"/bin/waypoint", "--version"); !strings.HasPrefix(got, "gowaypoint ") {
+	if got := mustRun(t, clone+"/bin/waypoint", "--version"); !strings.HasPrefix(got, "gowaypoint ") {
 		t.Error(got)
 	}
 }
 
 // answer is the first that comes, with its status.
-func answer(t *testing.T, method, url string) string {
+func awaitResponse(t *testing.T, method, url string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // a build from nothing
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 )
 
 // Image and chart go into a registry, here one of the test's own, with the command of docs/getting-started/kubernetes.md.
-func TestRegistry(t *testing.T) {
-	skopeo, registry, dir := tool(t, "skopeo", "skopeo"), tool(t, "docker-registry", "docker-registry"), t.TempDir()
+func TestPushToRegistry(t *testing.T) {
+	skopeo, registry, dir := requireTool(t, "skopeo", "skopeo"), requireTool(t, "docker-registry", "docker-registry"), t.TempDir()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -44,17 +44,17 @@ func TestRegistry(t *testing.T) {
 		}
 	}
 	image := "application/vnd.oci.image.index.v1+json"
-	if indexed(t) == 0 {
+	if indexEntryCount(t) == 0 {
 		image = "application/vnd.oci.image.layer.v1.tar+gzip"
 	}
 	for part, want := range map[string]string{
 		"gowaypoint_VERSION_image.tar": image,
 		"gowaypoint_VERSION_chart.tar": "application/vnd.cncf.helm.chart.content.v1.tar+gzip",
 	} {
-		archive, version := made(t, part)
+		archive, version := releaseArtifact(t, part)
 		name := "docker://" + address + "/gowaypoint/waypoint:" + version
-		output(t, skopeo, "copy", "--insecure-policy", "--dest-tls-verify=false", "--all", "oci-archive:"+archive, name)
-		if got := output(t, skopeo, "inspect", "--tls-verify=false", "--raw", name); !strings.Contains(got, want) {
+		mustRun(t, skopeo, "copy", "--insecure-policy", "--dest-tls-verify=false", "--all", "oci-archive:"+archive, name)
+		if got := mustRun(t, skopeo, "inspect", "--tls-verify=false", "--raw", name); !strings.Contains(got, want) {
 			t.Errorf("the registry has %s", got)
 		}
 	}

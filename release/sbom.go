@@ -18,20 +18,20 @@ import (
 )
 
 // notInID is what may not stand in an SPDX identifier.
-var notInID = regexp.MustCompile(`[^A-Za-z0-9.-]+`)
+var invalidIDChars = regexp.MustCompile(`[^A-Za-z0-9.-]+`)
 
 // sbom writes which modules are in the binaries, out of what the linker has put into these, and which Go made them.
-func (r *release) sbom(ctx context.Context) error {
-	modules, err := r.modules()
+func (r *release) writeSBOM(ctx context.Context) error {
+	modules, err := r.linkedModules()
 	if err != nil {
 		return err
 	}
-	rights, err := r.rights(ctx, modules)
+	filesByModule, err := r.licenseFiles(ctx, modules)
 	if err != nil {
 		return err
 	}
-	ours := part("gowaypoint", r.version, "pkg:golang/github.com/gowaypoint/gowaypoint@v"+r.version)
-	ours.PackageLicenseDeclared, ours.PackageLicenseConcluded = "Apache-2.0", "Apache-2.0"
+	product := newSPDXPackage("gowaypoint", r.version, "pkg:golang/github.com/gowaypoint/gowaypoint@v"+r.version)
+	product.PackageLicenseDeclared, product.PackageLicenseConcluded = "Apache-2.0", "Apache-2.0"
 	doc := &spdx.Document{
 		SPDXVersion: spdx.Version, DataLicense: spdx.DataLicense, SPDXIdentifier: "DOCUMENT",
 		DocumentName:      "gowaypoint-" + r.version,
@@ -40,32 +40,32 @@ func (r *release) sbom(ctx context.Context) error {
 			Created:  r.date.Format(time.RFC3339),
 			Creators: []spdx.Creator{{CreatorType: "Tool", Creator: "gowaypoint-release-" + r.version}},
 		},
-		Packages:      []*spdx.Package{ours},
-		Relationships: []*spdx.Relationship{relation("DOCUMENT", "DESCRIBES", ours)},
+		Packages:      []*spdx.Package{product},
+		Relationships: []*spdx.Relationship{newRelationship("DOCUMENT", "DESCRIBES", product)},
 	}
-	parts := []*spdx.Package{standardLibrary()}
+	deps := []*spdx.Package{stdlibPackage()}
 	for _, m := range modules {
-		p := part(m.Path, m.Version, "pkg:golang/"+m.Path+"@"+m.Version)
-		if p.PackageLicenseDeclared = licence(rights[m.Path]); p.PackageLicenseDeclared == "" {
+		p := newSPDXPackage(m.Path, m.Version, "pkg:golang/"+m.Path+"@"+m.Version)
+		if p.PackageLicenseDeclared = detectLicense(filesByModule[m.Path]); p.PackageLicenseDeclared == "" {
 			return fmt.Errorf("SBOM: cannot identify the license of %s", m.Path)
 		}
-		parts = append(parts, p)
+		deps = append(deps, p)
 	}
-	for _, p := range parts {
+	for _, p := range deps {
 		doc.Packages = append(doc.Packages, p)
-		doc.Relationships = append(doc.Relationships, relation(ours.PackageSPDXIdentifier, "DEPENDS_ON", p))
+		doc.Relationships = append(doc.Relationships, newRelationship(product.PackageSPDXIdentifier, "DEPENDS_ON", p))
 	}
 	var out bytes.Buffer
 	if err := json.Write(doc, &out, json.Indent(" ")); err != nil {
 		return fmt.Errorf("SBOM: %w", err)
 	}
-	return write(filepath.Join(r.out, "gowaypoint_"+r.version+".spdx.json"), out.Bytes())
+	return writeArtifact(filepath.Join(r.outDir, "gowaypoint_"+r.version+".spdx.json"), out.Bytes())
 }
 
 // standardLibrary is Go's own part, under the name and the identifiers by which scanners look for its vulnerabilities.
-func standardLibrary() *spdx.Package {
+func stdlibPackage() *spdx.Package {
 	version := strings.TrimPrefix(runtime.Version(), "go")
-	p := part("stdlib", version, "pkg:golang/stdlib@"+version)
+	p := newSPDXPackage("stdlib", version, "pkg:golang/stdlib@"+version)
 	p.PackageLicenseDeclared = "BSD-3-Clause"
 	p.PackageExternalReferences = append(p.PackageExternalReferences, &spdx.PackageExternalReference{
 		Category: common.CategorySecurity, RefType: common.TypeSecurityCPE23Type, Locator: "cpe:2.3:a:golang:go:" + version + ":*:*:*:*:*:*:*",
@@ -74,14 +74,14 @@ func standardLibrary() *spdx.Package {
 }
 
 // known is how much of a file, in per cent, has to be the text of licences for it to count as one. The rest is names and years.
-const known = 60
+const minLicenseCoverage = 60
 
 // licence is what a module's files declare, as an SPDX expression; "" if it is not known.
-func licence(files []document) string {
+func detectLicense(files []document) string {
 	var all []string
 	for _, f := range files {
 		found := licensecheck.Scan(f.data)
-		if found.Percent < known {
+		if found.Percent < minLicenseCoverage {
 			continue // a notice, or a list of patents
 		}
 		for _, m := range found.Match {
@@ -94,14 +94,14 @@ func licence(files []document) string {
 	return strings.Join(all, " AND ")
 }
 
-func part(name, version, purl string) *spdx.Package {
+func newSPDXPackage(name, version, purl string) *spdx.Package {
 	return &spdx.Package{
-		PackageName: name, PackageSPDXIdentifier: spdx.ElementID("Package-" + notInID.ReplaceAllString(name, "-")), PackageVersion: version,
+		PackageName: name, PackageSPDXIdentifier: spdx.ElementID("Package-" + invalidIDChars.ReplaceAllString(name, "-")), PackageVersion: version,
 		PackageDownloadLocation: "NOASSERTION", PackageLicenseConcluded: "NOASSERTION", PackageLicenseDeclared: "NOASSERTION", PackageCopyrightText: "NOASSERTION",
 		PackageExternalReferences: []*spdx.PackageExternalReference{{Category: common.CategoryPackageManager, RefType: common.TypePackageManagerPURL, Locator: purl}},
 	}
 }
 
-func relation(from spdx.ElementID, kind string, to *spdx.Package) *spdx.Relationship {
+func newRelationship(from spdx.ElementID, kind string, to *spdx.Package) *spdx.Relationship {
 	return &spdx.Relationship{RefA: common.MakeDocElementID("", string(from)), Relationship: kind, RefB: common.MakeDocElementID("", string(to.PackageSPDXIdentifier))}
 }

@@ -11,19 +11,19 @@ import (
 )
 
 // made returns the path of a part of the release that is looked at, and the version of that.
-func made(t *testing.T, part string) (file, version string) {
+func releaseArtifact(t *testing.T, name string) (file, version string) {
 	t.Helper()
-	folder, version := os.Getenv("RELEASE"), os.Getenv("RELEASE_VERSION")
-	if folder == "" || version == "" {
+	releaseDir, version := os.Getenv("RELEASE"), os.Getenv("RELEASE_VERSION")
+	if releaseDir == "" || version == "" {
 		t.Fatal("RELEASE has to be a folder that this command has written, and RELEASE_VERSION its version: run `make release`")
 	}
-	return filepath.Join(folder, strings.ReplaceAll(part, "VERSION", version)), version
+	return filepath.Join(releaseDir, strings.ReplaceAll(name, "VERSION", version)), version
 }
 
 // platforms are those that the release was made for: RELEASE_PLATFORMS, as it was given to -platforms.
-func platforms(t *testing.T) []target {
+func releasedTargets(t *testing.T) []target {
 	t.Helper()
-	targets, err := chosen(os.Getenv("RELEASE_PLATFORMS"))
+	targets, err := parseTargets(os.Getenv("RELEASE_PLATFORMS"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func platforms(t *testing.T) []target {
 
 // This returns the path of the program name from the Debian package pkg. If the
 // program is missing, the test is skipped, or fails under CI.
-func tool(t *testing.T, name, pkg string) string {
+func requireTool(t *testing.T, name, pkg string) string {
 	t.Helper()
 	if path, err := exec.LookPath(name); err == nil {
 		return path
@@ -45,16 +45,16 @@ func tool(t *testing.T, name, pkg string) string {
 }
 
 // output runs a command outside of the checkout.
-func output(t *testing.T, args ...string) string {
+func mustRun(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := outputWithin(t, t.TempDir(), nil, args...)
+	out, err := runInDir(t, t.TempDir(), nil, args...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return out
 }
 
-func outputWithin(t *testing.T, dir string, env []string, args ...string) (string, error) {
+func runInDir(t *testing.T, dir string, env []string, args ...string) (string, error) {
 	t.Helper()
 	c := exec.CommandContext(t.Context(), args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), env...)
@@ -66,7 +66,7 @@ func outputWithin(t *testing.T, dir string, env []string, args ...string) (strin
 	return out.String(), nil
 }
 
-func read(t *testing.T, name string) []byte {
+func readFile(t *testing.T, name string) []byte {
 	t.Helper()
 	data, err := os.ReadFile(name)
 	if err != nil {
@@ -76,7 +76,7 @@ func read(t *testing.T, name string) []byte {
 }
 
 // here is the checkout.
-func here(t *testing.T) string {
+func checkoutRoot(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("..")
 	if err != nil {

@@ -39,10 +39,10 @@ const (
 	FlagDropOverload                          // DO
 	FlagDownstreamRemoteReset                 // DR: the client reset the stream
 	FlagUnconditionalDropOverload             // UDO
-	flagEnd
+	numFlags
 )
 
-var flagNames = [flagEnd]struct{ short, long string }{
+var flagNames = [numFlags]struct{ short, long string }{
 	FlagFailedLocalHealthCheck:           {"LH", "FailedLocalHealthCheck"},
 	FlagNoHealthyUpstream:                {"UH", "NoHealthyUpstream"},
 	FlagUpstreamRequestTimeout:           {"UT", "UpstreamRequestTimeout"},
@@ -77,7 +77,7 @@ var flagNames = [flagEnd]struct{ short, long string }{
 
 // String is the short name (UH), as in access logs and metric labels; "-" for FlagNone.
 func (f Flag) String() string {
-	if f == FlagNone || f >= flagEnd {
+	if f == FlagNone || f >= numFlags {
 		return "-"
 	}
 	return flagNames[f].short
@@ -85,14 +85,14 @@ func (f Flag) String() string {
 
 // Long is the long name (NoHealthyUpstream), as %RESPONSE_FLAGS_LONG% prints it; "-" for FlagNone.
 func (f Flag) Long() string {
-	if f == FlagNone || f >= flagEnd {
+	if f == FlagNone || f >= numFlags {
 		return "-"
 	}
 	return flagNames[f].long
 }
 
 // words is the long name as people write it: "no healthy upstream".
-func (f Flag) words(dst []byte) []byte {
+func (f Flag) appendWords(dst []byte) []byte {
 	for i, c := range []byte(f.Long()) {
 		if 'A' <= c && c <= 'Z' {
 			if i > 0 {
@@ -107,7 +107,7 @@ func (f Flag) words(dst []byte) []byte {
 
 // ParseFlag finds a flag by its short name.
 func ParseFlag(short string) (Flag, error) {
-	for f := FlagNone + 1; f < flagEnd; f++ {
+	for f := FlagNone + 1; f < numFlags; f++ {
 		if flagNames[f].short == short {
 			return f, nil
 		}
@@ -122,7 +122,7 @@ func ParseFlag(short string) (Flag, error) {
 // eight bytes fit one machine word.
 type Flags uint64
 
-const flagsCap = 8
+const maxFlagsPerSet = 8
 
 // FlagsOf is the set of the given flags, in that order.
 func FlagsOf(list ...Flag) Flags {
@@ -135,11 +135,11 @@ func FlagsOf(list ...Flag) Flags {
 
 // Set adds f, unless it is there already.
 func (s *Flags) Set(f Flag) {
-	if f == FlagNone || f >= flagEnd {
+	if f == FlagNone || f >= numFlags {
 		return
 	}
-	for i := range flagsCap {
-		switch s.at(i) {
+	for i := range maxFlagsPerSet {
+		switch s.flagAt(i) {
 		case f:
 			return
 		case FlagNone:
@@ -151,8 +151,8 @@ func (s *Flags) Set(f Flag) {
 
 // Has tells whether f is set.
 func (s Flags) Has(f Flag) bool {
-	for i := range flagsCap {
-		switch s.at(i) {
+	for i := range maxFlagsPerSet {
+		switch s.flagAt(i) {
 		case FlagNone:
 			return false
 		case f:
@@ -166,31 +166,31 @@ func (s Flags) Has(f Flag) bool {
 // them, beginning with LH as the lowest bit.
 func (s Flags) Bits() uint64 {
 	var bits uint64
-	for i := range flagsCap {
-		if f := s.at(i); f != FlagNone {
+	for i := range maxFlagsPerSet {
+		if f := s.flagAt(i); f != FlagNone {
 			bits |= 1 << (f - 1)
 		}
 	}
 	return bits
 }
 
-func (s Flags) at(i int) Flag { return Flag(s >> (8 * i)) }
+func (s Flags) flagAt(i int) Flag { return Flag(s >> (8 * i)) }
 
 // Append adds the short names, joined by commas, to dst; "-" for the empty set.
-func (s Flags) Append(dst []byte) []byte { return s.append(dst, Flag.String) }
+func (s Flags) Append(dst []byte) []byte { return s.appendNames(dst, Flag.String) }
 
 // AppendLong is Append with the long names.
-func (s Flags) AppendLong(dst []byte) []byte { return s.append(dst, Flag.Long) }
+func (s Flags) AppendLong(dst []byte) []byte { return s.appendNames(dst, Flag.Long) }
 
-func (s Flags) append(dst []byte, name func(Flag) string) []byte {
+func (s Flags) appendNames(dst []byte, name func(Flag) string) []byte {
 	if s == 0 {
 		return append(dst, '-')
 	}
-	for i := 0; i < flagsCap && s.at(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && s.flagAt(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ',')
 		}
-		dst = append(dst, name(s.at(i))...)
+		dst = append(dst, name(s.flagAt(i))...)
 	}
 	return dst
 }
@@ -198,11 +198,11 @@ func (s Flags) append(dst []byte, name func(Flag) string) []byte {
 // Words are the flags for people, "no healthy upstream (UH)", joined by commas; "" for the empty set.
 func (s Flags) Words() string {
 	var dst []byte
-	for i := 0; i < flagsCap && s.at(i) != FlagNone; i++ {
+	for i := 0; i < maxFlagsPerSet && s.flagAt(i) != FlagNone; i++ {
 		if i > 0 {
 			dst = append(dst, ", "...)
 		}
-		dst = append(s.at(i).words(dst), " ("+s.at(i).String()+")"...)
+		dst = append(s.flagAt(i).appendWords(dst), " ("+s.flagAt(i).String()+")"...)
 	}
 	return string(dst)
 }
@@ -213,7 +213,7 @@ func (s Flags) String() string {
 	case s == 0:
 		return "-"
 	case s>>8 == 0:
-		return s.at(0).String() // one flag: the common case, without an allocation
+		return s.flagAt(0).String() // one flag: the common case, without an allocation
 	}
 	return string(s.Append(nil))
 }

@@ -24,7 +24,7 @@ func TestFlagsKeepOrder(t *testing.T) {
 
 // Every flag has two names, and its short name parses back to it.
 func TestFlagNames(t *testing.T) {
-	for f := FlagNone + 1; f < flagEnd; f++ {
+	for f := FlagNone + 1; f < numFlags; f++ {
 		if f.String() == "" || f.Long() == "" {
 			t.Errorf("flag %d has no name", f)
 		}
@@ -38,7 +38,7 @@ func TestFlagNames(t *testing.T) {
 }
 
 // A full set keeps its first eight and does not corrupt them.
-func TestFlagsFull(t *testing.T) {
+func TestFullFlagSetIgnoresFurtherFlags(t *testing.T) {
 	var s Flags
 	for f := FlagNone + 1; f <= 10; f++ {
 		s.Set(f)
@@ -48,7 +48,7 @@ func TestFlagsFull(t *testing.T) {
 	}
 }
 
-func TestPeerText(t *testing.T) {
+func TestPeerStringAndStructForms(t *testing.T) {
 	p := &Peer{Workload: "reviews-v1", Type: "deployment", Namespace: "default", Identity: "spiffe://x"}
 	if got, want := string(p.AppendText(nil)), "type=deployment,workload=reviews-v1,namespace=default"; got != want {
 		t.Errorf("AppendText = %q, want %q", got, want)

@@ -80,10 +80,10 @@ func (r *Record) UpstreamLocal() string {
 // ResponseHeader looks a response header up; ":status" is the code.
 func (r *Record) ResponseHeader(name string) (string, bool) {
 	if name == ":status" {
-		if r.ResponseCode <= 0 || r.ResponseCode >= len(statusText) {
+		if r.ResponseCode <= 0 || r.ResponseCode >= len(statusCodeStrings) {
 			return "", false
 		}
-		return statusText[r.ResponseCode], true
+		return statusCodeStrings[r.ResponseCode], true
 	}
 	v, ok := getHeader(r.ResponseHeaders, name)
 	if !ok && name == "x-envoy-upstream-service-time" {
@@ -108,7 +108,7 @@ func getHeader(h Headers, name string) (string, bool) {
 }
 
 // statusText are the status codes as text, so that %RESP(:STATUS)% does not allocate.
-var statusText = func() (t [600]string) {
+var statusCodeStrings = func() (t [600]string) {
 	for i := range t {
 		t[i] = strconv.Itoa(i)
 	}
@@ -190,7 +190,7 @@ func (r *Record) StatePeer(key string) (peer *Peer, isPeer bool) {
 }
 
 // noGRPC is what Envoy makes of a grpc-status that is no number.
-const noGRPC = -1
+const malformedGRPCCode = -1
 
 // GRPCCode is the gRPC status of the exchange as logs and expressions see it: the answer's grpc-status, be the request gRPC or not, and
 // without one what the HTTP status means to a gRPC client. ok is false if there was no answer.
@@ -199,13 +199,13 @@ func (r *Record) GRPCCode() (code int, ok bool) {
 		return code, true
 	}
 	if r.GRPCStatus == MalformedGRPC {
-		return noGRPC, true
+		return malformedGRPCCode, true
 	}
 	for _, h := range [...]Headers{r.ResponseTrailers, r.ResponseHeaders} {
-		if v, there := getHeader(h, "grpc-status"); there && v != "" {
+		if v, found := getHeader(h, "grpc-status"); found && v != "" {
 			code, err := strconv.ParseUint(v, 10, 30)
 			if err != nil {
-				return noGRPC, true
+				return malformedGRPCCode, true
 			}
 			return int(code), true
 		}
@@ -243,10 +243,12 @@ func HTTPToGRPC(code int) int {
 }
 
 // internalPrefix begins the address of an endpoint that Envoy reaches through itself, as it does those behind HBONE.
-const internalPrefix = "envoy://"
+const internalAddressPrefix = "envoy://"
 
 // UpstreamInternal tells whether the endpoint's address is one inside of Envoy: it has an endpoint id and no port.
-func (r *Record) UpstreamInternal() bool { return strings.HasPrefix(r.UpstreamHost, internalPrefix) }
+func (r *Record) UpstreamInternal() bool {
+	return strings.HasPrefix(r.UpstreamHost, internalAddressPrefix)
+}
 
 // UpstreamRemote is the upstream connection's remote address as Envoy prints it; empty without one.
 func (r *Record) UpstreamRemote() string {

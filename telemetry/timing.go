@@ -10,13 +10,13 @@ type Moment time.Duration
 func At(d time.Duration) Moment { return Moment(max(d, 0) + 1) }
 
 // Before is the moment d before the start.
-func Before(d time.Duration) Moment { return min(begin-Moment(d), -1) }
+func Before(d time.Duration) Moment { return min(startMoment-Moment(d), -1) }
 
 // SinceStart is how long after the start the moment was; absent if it is not known.
-func (m Moment) SinceStart() Millis { return m.After(begin) }
+func (m Moment) SinceStart() Millis { return m.After(startMoment) }
 
 // Offset is the time from the start to m, negative for what was before.
-func (m Moment) Offset() time.Duration { return time.Duration(m - begin) }
+func (m Moment) Offset() time.Duration { return time.Duration(m - startMoment) }
 
 // After is how long after the moment since m was; absent if either is not known, or they are in the wrong order.
 func (m Moment) After(since Moment) Millis {
@@ -54,7 +54,7 @@ type Timing struct {
 }
 
 // begin is Record.Start as a Moment.
-const begin Moment = 1
+const startMoment Moment = 1
 
 // Hop is a part of an exchange's time.
 type Hop struct {
@@ -74,7 +74,7 @@ func (r *Record) Hops(yield func(Hop) bool) {
 		pooled = t.ConnectStart
 	}
 	for _, h := range [...]Hop{
-		{"tunnel_wait", t.TunnelStart, begin}, {"policy", t.PolicyStart, t.PolicyEnd}, {"pool_wait", t.PoolWait, pooled},
+		{"tunnel_wait", t.TunnelStart, startMoment}, {"policy", t.PolicyStart, t.PolicyEnd}, {"pool_wait", t.PoolWait, pooled},
 		{"connect", t.ConnectStart, t.ConnectEnd}, {"first_byte", t.UpstreamFirstTx, t.UpstreamFirstRx}, {"body", t.UpstreamFirstRx, t.UpstreamLastRx},
 	} {
 		if _, known := h.To.After(h.From).Get(); known && !yield(h) {
@@ -84,11 +84,11 @@ func (r *Record) Hops(yield func(Hop) bool) {
 }
 
 // moments are Envoy's names, and those of ours that it lacks: Envoy takes other names for moments that filters may set.
-var moments = []struct {
+var namedMoments = []struct {
 	name string
 	get  func(*Timing) Moment
 }{
-	{"DS_RX_BEG", func(*Timing) Moment { return begin }},
+	{"DS_RX_BEG", func(*Timing) Moment { return startMoment }},
 	{"DS_RX_END", func(t *Timing) Moment { return t.DownstreamLastRx }},
 	{"US_CX_BEG", func(t *Timing) Moment { return t.ConnectStart }},
 	{"US_CX_END", func(t *Timing) Moment { return t.ConnectEnd }},
@@ -100,7 +100,7 @@ var moments = []struct {
 	{"US_RX_END", func(t *Timing) Moment { return t.UpstreamLastRx }},
 	{"DS_TX_BEG", func(t *Timing) Moment { return t.DownstreamFirstTx }},
 	{"DS_TX_END", func(t *Timing) Moment { return t.DownstreamLastTx }},
-	{"DS_CX_BEG", func(t *Timing) Moment { return min(t.SessionEnd, begin) }}, // of TCP alone
+	{"DS_CX_BEG", func(t *Timing) Moment { return min(t.SessionEnd, startMoment) }}, // of TCP alone
 	{"DS_CX_END", func(t *Timing) Moment { return t.SessionEnd }},
 	{"TUNNEL_BEG", func(t *Timing) Moment { return t.TunnelStart }},
 	{"POLICY_BEG", func(t *Timing) Moment { return t.PolicyStart }},
@@ -111,7 +111,7 @@ var moments = []struct {
 
 // MomentGetter finds a moment by its name, once, when a format is compiled.
 func MomentGetter(name string) (get func(*Timing) Moment, ok bool) {
-	for _, m := range moments {
+	for _, m := range namedMoments {
 		if m.name == name {
 			return m.get, true
 		}

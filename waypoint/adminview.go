@@ -20,16 +20,16 @@ import (
 // What the admin port shows of a running server: with Ready and StartDrain, these make it an admin.Proxy.
 
 // Program returns the configuration in force.
-func (s *Server) Program() *compiled.Program { return s.inForce.Load() }
+func (s *Server) CompiledConfig() *compiled.Config { return s.activeConfig.Load() }
 
 // Report returns the census of the configuration in force.
-func (s *Server) Report() *config.Report { return s.updates.Report() }
+func (s *Server) Report() *config.Report { return s.updater.Report() }
 
 // Problems is the list of what is wrong with the server itself.
 func (s *Server) Problems() *problems.List { return s.problems }
 
 // Failures returns what has failed, and why.
-func (s *Server) Failures() *diagnosis.Log { return s.outputs.failures }
+func (s *Server) Failures() *diagnosis.Log { return s.telemetry.failures }
 
 // Clusters returns the pools of the backends.
 func (s *Server) Clusters() *cluster.Manager { return s.clusters }
@@ -41,25 +41,25 @@ func (s *Server) Secrets() *identity.Store { return s.secrets }
 func (s *Server) XDS() *xdsclient.Client { return s.xds }
 
 // ReopenLogs opens the files of access logs anew, after a rotation.
-func (s *Server) ReopenLogs() error { return s.outputs.files.Reopen() }
+func (s *Server) ReopenLogs() error { return s.telemetry.logFiles.Reopen() }
 
 // Tap shows requests as they end, to whoever looks.
-func (s *Server) Tap() *tap.Tap { return &s.outputs.tap }
+func (s *Server) Tap() *tap.Tap { return &s.telemetry.tap }
 
 // Registry returns the metrics.
-func (s *Server) Registry() *metrics.Registry { return s.outputs.registry }
+func (s *Server) Registry() *metrics.Registry { return s.telemetry.registry }
 
 // Node returns what istiod knows us by.
 func (s *Server) Node() *corev3.Node { return s.cfg.Node }
 
 // Started returns when the server was made.
-func (s *Server) Started() time.Time { return s.started }
+func (s *Server) Started() time.Time { return s.startTime }
 
 // Workloads is the number of workloads known.
 func (s *Server) Workloads() int { return s.workloads.table.Len() }
 
 // Addresses returns where the listeners of the configuration in force are bound.
-func (s *Server) Addresses() []net.Addr { return s.tunnels.Addresses() }
+func (s *Server) ListenAddrs() []net.Addr { return s.tunnels.Addresses() }
 
 // Connections counts the HBONE connections that were accepted and those that are open.
 func (s *Server) Connections() (accepted uint64, open int64) {
@@ -70,4 +70,4 @@ func (s *Server) Connections() (accepted uint64, open int64) {
 }
 
 // Draining tells whether the server is on its way out.
-func (s *Server) Draining() bool { return s.exchange.Draining.Load() }
+func (s *Server) Draining() bool { return s.httpEnv.Draining.Load() }

@@ -17,15 +17,15 @@ import (
 )
 
 const (
-	plainRequest = "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
-	plainBody    = 500
+	plainRequest  = "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nUser-Agent: curl/8.5.0\r\nAccept: */*\r\n\r\n"
+	plainBodySize = 500
 )
 
 var plainResponse = append([]byte("HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 500\r\n"+
-	"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, plainBody)...)
+	"Date: Mon, 23 Nov 2026 18:00:00 GMT\r\n\r\n"), make([]byte, plainBodySize)...)
 
 // answerer answers requests and allocates nothing in doing so.
-func answerer(c net.Conn) {
+func servePlainResponses(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	buf := make([]byte, 4<<10)
 	for have := 0; ; {
@@ -44,7 +44,7 @@ func answerer(c net.Conn) {
 }
 
 // ask sends a request and reads its answer, n times, and allocates next to nothing in doing so.
-func ask(t *testing.T, c net.Conn, n int) {
+func sendPlainRequests(t *testing.T, c net.Conn, n int) {
 	request, buf := []byte(plainRequest), make([]byte, 4<<10)
 	for range n {
 		if _, err := c.Write(request); err != nil {
@@ -52,7 +52,7 @@ func ask(t *testing.T, c net.Conn, n int) {
 			return
 		}
 		have, end := 0, -1
-		for end < 0 || have < end+plainBody {
+		for end < 0 || have < end+plainBodySize {
 			k, err := c.Read(buf[have:])
 			if err != nil {
 				t.Errorf("after %q: %v", buf[:have], err)
@@ -67,8 +67,8 @@ func ask(t *testing.T, c net.Conn, n int) {
 				}
 			}
 		}
-		if have != end+plainBody {
-			t.Errorf("%d bytes too many", have-end-plainBody)
+		if have != end+plainBodySize {
+			t.Errorf("%d bytes too many", have-end-plainBodySize)
 			return
 		}
 	}
@@ -81,38 +81,38 @@ func ask(t *testing.T, c net.Conn, n int) {
 // destination are in the same process; what they allocate is measured without the proxy between them and does not count. They read
 // as many records as the proxy does.
 func TestAllocationsPerRequest(t *testing.T) {
-	m := sampleMesh(t, withoutTimeouts)
-	m.hbonePod(podV1, answerer)
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m := newSampleMesh(t, withoutTimeouts)
+	m.startHBONEPod(podV1, servePlainResponses)
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 
 	for _, row := range []struct {
 		tunnels int
-		most    float64
+		limit   float64
 	}{{1, 2 + 1}, {50, 2}} { // how large the batches are is the machine's business
-		through := perRequest(t, m.client("sleep"), httpVIP, row.tunnels)
-		beside := perRequest(t, m.directly(podV1), podV1+":5000", row.tunnels)
-		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels, through, beside)
-		if through-beside > row.most {
-			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels, through-beside, row.most)
+		proxied := allocsPerRequest(t, m.newClient("sleep"), httpVIP, row.tunnels)
+		direct := allocsPerRequest(t, m.newDirectClient(podV1), podV1+":5000", row.tunnels)
+		t.Logf("%d tunnels: %.2f allocations for a request through the waypoint, %.2f beside it", row.tunnels, proxied, direct)
+		if proxied-direct > row.limit {
+			t.Errorf("%d tunnels: the waypoint allocates %.2f times for each request, and may %.1f times", row.tunnels, proxied-direct, row.limit)
 		}
 	}
 }
 
 // perRequest opens tunnels and counts the process's allocations while all of them make requests.
-func perRequest(t *testing.T, c *client, authority string, tunnels int) float64 {
+func allocsPerRequest(t *testing.T, c *hboneClient, authority string, tunnels int) float64 {
 	t.Helper()
 	const warm, requests = 2000, 20_000
 	var conns []net.Conn
 	for range tunnels {
-		conn, err := c.tunnel(authority)
+		conn, err := c.openTunnel(authority)
 		testutil.NoError(t, err)
 		conns = append(conns, conn)
 	}
 	all := func(n int) {
 		var wg sync.WaitGroup
 		for _, conn := range conns {
-			wg.Go(func() { ask(t, conn, n/tunnels) })
+			wg.Go(func() { sendPlainRequests(t, conn, n/tunnels) })
 		}
 		wg.Wait()
 	}

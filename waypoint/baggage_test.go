@@ -19,30 +19,30 @@ import (
 
 // Where workload discovery does not know an endpoint, its proxy is asked, if that is configured: for requests of both versions of HTTP, on
 // connections that are new and kept.
-func TestEndpointsProxySaysWhoIsThere(t *testing.T) {
-	for _, asked := range []bool{true, false} {
-		m := sampleMesh(t)
+func TestDestinationLabelsFromBaggage(t *testing.T) {
+	for _, propagate := range []bool{true, false} {
+		m := newSampleMesh(t)
 		m.baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=told,service.name=told,service.version=v9"
 		m.ads.mu.Lock()
 		var l listenerv3.Listener
-		err := m.ads.res[xdsclient.TypeListener]["connect_originate"].UnmarshalTo(&l)
+		err := m.ads.resources[xdsclient.TypeListener]["connect_originate"].UnmarshalTo(&l)
 		m.ads.mu.Unlock()
 		testutil.NoError(t, err)
 		filters := l.GetFilterChains()[0].GetFilters()
 		last := filters[len(filters)-1]
 		var tcp tcpv3.TcpProxy
 		testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&tcp))
-		tcp.TunnelingConfig.PropagateResponseHeaders = asked
+		tcp.TunnelingConfig.PropagateResponseHeaders = propagate
 		a, err := anypb.New(&tcp)
 		testutil.NoError(t, err)
 		last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 		m.ads.set("connect_originate", &l)
-		m.hbonePod(podV1, httpApp(hello("v1")))
-		m.endpoints(httpCluster, podV1+":5000")
-		m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-		for _, c := range []*http.Client{m.client("sleep").http(httpVIP), m.client("sleep").http2(httpVIP)} {
+		m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+		m.setEndpoints(httpCluster, podV1+":5000")
+		m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+		for _, c := range []*http.Client{m.newClient("sleep").http1Client(httpVIP), m.newClient("sleep").http2Client(httpVIP)} {
 			for range 2 {
-				if s, _ := do(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+				if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 					t.Fatal(s)
 				}
 			}
@@ -56,8 +56,8 @@ func TestEndpointsProxySaysWhoIsThere(t *testing.T) {
 			return errors.New("they are not there")
 		})
 		want := `destination_workload="told",destination_workload_namespace="far",destination_principal="spiffe://cluster.local/ns/default/sa/helloworld",destination_app="told",destination_version="v9",`
-		if got := strings.Contains(b.String(), want); got != asked {
-			t.Errorf("asked: %v\n%s", asked, b.String())
+		if got := strings.Contains(b.String(), want); got != propagate {
+			t.Errorf("asked: %v\n%s", propagate, b.String())
 		}
 	}
 }

@@ -31,46 +31,48 @@ import (
 )
 
 // A bodyHolder is a configuration that makes the proxy buffer bodies.
-type bodyHolder struct {
-	name      string
-	configure func(*mesh)
-	response  bool // The response body is held, not the request body.
-	optional  bool // Requests continue when there is no memory.
+type bufferingCase struct {
+	name            string
+	configure       func(*testMesh)
+	buffersResponse bool // The response body is held, not the request body.
+	bestEffort      bool // Requests continue when there is no memory.
 }
 
-func bodyHolders(t *testing.T) []bodyHolder {
-	with := func(config proto.Message, json string) func(*mesh) {
-		filtertest.Parse(t, config, json)
-		return func(m *mesh) { m.prependFilter("holder", config) }
+func bufferingCases(t *testing.T) []bufferingCase {
+	with := func(config proto.Message, json string) func(*testMesh) {
+		filtertest.ParseJSON(t, config, json)
+		return func(m *testMesh) { m.prependFilter("holder", config) }
 	}
-	script := func(code string) func(*mesh) { return func(m *mesh) { m.prependFilter("lua", luaScript(code)) } }
-	plugin := func(m *mesh) { m.prependFilter("wasm", wasmFilter("hold", moduleFile("wat/hold-body.wasm"))) }
-	processor := func(mode, fields string) func(*mesh) {
-		return func(m *mesh) {
+	script := func(code string) func(*testMesh) {
+		return func(m *testMesh) { m.prependFilter("lua", luaScript(code)) }
+	}
+	plugin := func(m *testMesh) { m.prependFilter("wasm", wasmFilter("hold", moduleFile("wat/hold-body.wasm"))) }
+	processor := func(mode, fields string) func(*testMesh) {
+		return func(m *testMesh) {
 			m.addProcessor(`"processing_mode": {"request_header_mode": "SKIP", "response_header_mode": "SKIP", ` + mode + `}` + fields)
 		}
 	}
-	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*mesh) {
-		return func(m *mesh) {
-			m.extensions = append(m.extensions, middlewareOf("hold", handle))
+	middleware := func(handle func(http.Handler, http.ResponseWriter, *http.Request)) func(*testMesh) {
+		return func(m *testMesh) {
+			m.extensions = append(m.extensions, newMiddlewareExtension("hold", handle))
 			m.pushPlugin("oci://gowaypoint.invalid/hold", "")
-			m.editMain(withPlugin)
+			m.editMainListener(withPlugin)
 		}
 	}
-	transcoder := func(streaming bool) func(*mesh) {
-		set, err := proto.Marshal(filtertest.Parse(t, &descriptorpb.FileDescriptorSet{}, fmt.Sprintf(`{"file": [{
+	transcoder := func(streaming bool) func(*testMesh) {
+		set, err := proto.Marshal(filtertest.ParseJSON(t, &descriptorpb.FileDescriptorSet{}, fmt.Sprintf(`{"file": [{
 			"name": "a.proto", "package": "hello", "syntax": "proto3", "messageType": [{"name": "Item"}],
 			"service": [{"name": "Shop", "method": [{"name": "Put", "inputType": ".hello.Item", "outputType": ".hello.Item",
 				"clientStreaming": %[1]t, "serverStreaming": %[1]t}]}]}]}`, streaming)))
 		testutil.NoError(t, err)
-		return func(m *mesh) {
+		return func(m *testMesh) {
 			m.prependFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
 				AutoMapping: true, Services: []string{"hello.Shop"},
 				DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: set},
 			})
 		}
 	}
-	return []bodyHolder{
+	return []bufferingCase{
 		{name: "buffer", configure: with(&bufferv3.Buffer{}, `{"max_request_bytes": 4000000}`)},
 		{name: "ext_authz", configure: with(&extauthzv3.ExtAuthz{}, `{"transport_api_version": "V3",
 			"with_request_body": {"max_request_bytes": 2000000}, "grpc_service": {"envoy_grpc": {"cluster_name": "a"}}}`)},
@@ -81,28 +83,28 @@ func bodyHolders(t *testing.T) []bodyHolder {
 			local t = {}
 			for c in h:bodyChunks() do t[#t+1] = c:getBytes(0, c:length()) end
 		end`)},
-		{name: "Lua response", configure: script(`function envoy_on_response(h) h:body() end`), response: true},
+		{name: "Lua response", configure: script(`function envoy_on_response(h) h:body() end`), buffersResponse: true},
 		{name: "Wasm request", configure: plugin},
-		{name: "Wasm response", configure: plugin, response: true},
+		{name: "Wasm response", configure: plugin, buffersResponse: true},
 		{name: "ext_proc request", configure: processor(`"request_body_mode": "BUFFERED"`, "")},
-		{name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""), response: true},
-		{name: "ext_proc streamed", optional: true,
+		{name: "ext_proc response", configure: processor(`"response_body_mode": "BUFFERED"`, ""), buffersResponse: true},
+		{name: "ext_proc streamed", bestEffort: true,
 			configure: processor(`"request_body_mode": "STREAMED"`, `, "failure_mode_allow": true`)},
-		{name: "ext_proc observing", optional: true,
+		{name: "ext_proc observing", bestEffort: true,
 			configure: processor(`"request_body_mode": "STREAMED"`, `, "observability_mode": true, "deferred_close_timeout": "0.1s"`)},
 		{name: "transcoder request", configure: transcoder(false)},
-		{name: "transcoder response", configure: transcoder(false), response: true},
+		{name: "transcoder response", configure: transcoder(false), buffersResponse: true},
 		{name: "transcoder request stream", configure: transcoder(true)},
-		{name: "transcoder response stream", configure: transcoder(true), response: true},
+		{name: "transcoder response stream", configure: transcoder(true), buffersResponse: true},
 		{name: "Go request", configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			_, _ = io.ReadAll(r.Body) // Ignoring the error must not let the request through.
 			next.ServeHTTP(w, r)
 		})},
-		{name: "Go response", response: true, configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		{name: "Go response", buffersResponse: true, configure: middleware(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			http.TimeoutHandler(next, time.Hour, "").ServeHTTP(w, r)
 		})},
-		{name: "retries", optional: true, configure: func(m *mesh) {
-			m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		{name: "retries", bestEffort: true, configure: func(m *testMesh) {
+			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					for _, r := range host.GetRoutes() {
 						r.GetRoute().RetryPolicy = &routev3.RetryPolicy{RetryOn: "5xx"}
@@ -136,13 +138,13 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 	// It begins like a JSON array and like a gRPC message, for the transcoder.
 	upload := append([]byte(`[{"a":"`), make([]byte, size)...)[:size]
 	download := append(binary.BigEndian.AppendUint32([]byte{0}, size), make([]byte, size)...)[:size]
-	for _, holder := range bodyHolders(t) {
+	for _, holder := range bufferingCases(t) {
 		t.Run(holder.name, func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts)
-			m.windowBudget, m.quiet = budget, true
+			m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+			m.windowBudget, m.disableFailureLog = budget, true
 			var sent, failed atomic.Int32
-			m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if _, _ = io.Copy(io.Discard, r.Body); holder.response {
+			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if _, _ = io.Copy(io.Discard, r.Body); holder.buffersResponse {
 					w.Header().Set("Content-Type", "application/grpc")
 					_, _ = w.Write(download)
 					_ = http.NewResponseController(w).Flush()
@@ -150,27 +152,27 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					<-r.Context().Done()
 				}
 			})))
-			m.endpoints(httpCluster, podV1+":5000")
-			m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			m.setEndpoints(httpCluster, podV1+":5000")
+			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 				for _, host := range h.GetRouteConfig().GetVirtualHosts() {
 					host.Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 				}
 			}))
 			holder.configure(m)
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			client, before := m.client("sleep"), liveHeapAndStacks()
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client, before := m.newClient("sleep"), liveHeapAndStacks()
 
 			var running sync.WaitGroup
 			var conns []net.Conn
 			for range clients {
-				conn, err := client.tunnel(httpVIP)
+				conn, err := client.openTunnel(httpVIP)
 				testutil.NoError(t, err)
 				conns = append(conns, conn)
 			}
 			for _, conn := range conns {
 				running.Go(func() {
 					const head = "POST /hello.Shop/Put HTTP/1.1\r\nhost: helloworld\r\ncontent-type: application/json\r\n"
-					if holder.response {
+					if holder.buffersResponse {
 						fmt.Fprint(conn, head+"content-length: 0\r\n\r\n")
 						return
 					}
@@ -195,7 +197,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			var peak int64
 			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().Queued() == 0
-				if peak = max(peak, liveHeapAndStacks()-before); !done || !holder.optional && failed.Load() < clients/2 {
+				if peak = max(peak, liveHeapAndStacks()-before); !done || !holder.bestEffort && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
 				}
 				return nil
@@ -219,8 +221,8 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				if active, queued := m.server.ActiveRequests(), m.server.BufferBudget().Queued(); active+queued > 0 {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
-				return noGoroutinesIn(
-					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*passage)", "extension.(*call)")
+				return checkNoGoroutinesIn(
+					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*pluginBody)", "extension.(*call)")
 			})
 		})
 	}

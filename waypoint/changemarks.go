@@ -14,7 +14,7 @@ func (s *Server) History() *history.Recorder { return &s.history }
 // markChanges records in the history which filter chains and clusters differ
 // between old and next. Only the named clusters can differ. The compiler reuses
 // unchanged chains and clusters, so comparing pointers is enough.
-func (s *Server) markChanges(old, next *compiled.Program, clusters iter.Seq[string]) {
+func (s *Server) markChanges(old, next *compiled.Config, clusters iter.Seq[string]) {
 	if old == nil || s.history.IsEmpty() {
 		return
 	}
@@ -23,7 +23,7 @@ func (s *Server) markChanges(old, next *compiled.Program, clusters iter.Seq[stri
 			s.history.MarkChange(name)
 		}
 	}
-	if maps.Equal(old.Dispatches, next.Dispatches) {
+	if maps.Equal(old.InternalListeners, next.InternalListeners) {
 		return
 	}
 	unchanged := map[*compiled.Chain]bool{}

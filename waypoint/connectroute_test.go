@@ -17,9 +17,9 @@ import (
 )
 
 // A CONNECT comes over mutual TLS, so a route that asks for a verified client certificate takes it, and one that asks for none does not.
-func TestRouteOfAConnectSeesTheCertificate(t *testing.T) {
+func TestConnectRouteMatchesClientCertificate(t *testing.T) {
 	t.Parallel()
-	answer := func(certificate bool, status uint32) *routev3.Route {
+	directResponse := func(certificate bool, status uint32) *routev3.Route {
 		return &routev3.Route{
 			Match: &routev3.RouteMatch{
 				PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{}},
@@ -28,18 +28,18 @@ func TestRouteOfAConnectSeesTheCertificate(t *testing.T) {
 			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
 		}
 	}
-	m := sampleMesh(t)
+	m := newSampleMesh(t)
 	m.editListener("connect_terminate", func(l *listenerv3.Listener) {
 		filters := l.GetFilterChains()[0].GetFilters()
 		config := filters[len(filters)-1].GetTypedConfig()
 		var h hcmv3.HttpConnectionManager
 		testutil.NoError(t, config.UnmarshalTo(&h))
 		host := h.GetRouteConfig().GetVirtualHosts()[0]
-		host.Routes = slices.Insert(host.GetRoutes(), 0, answer(false, 401), answer(true, 403))
+		host.Routes = slices.Insert(host.GetRoutes(), 0, directResponse(false, 401), directResponse(true, 403))
 		testutil.NoError(t, config.MarshalFrom(&h))
 	})
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	_, err := m.client("sleep").tunnel(httpVIP)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	_, err := m.newClient("sleep").openTunnel(httpVIP)
 	if status := (*hbone.StatusError)(nil); !errors.As(err, &status) || status.Status != 403 {
 		t.Errorf("got %v, want 403", err)
 	}

@@ -18,34 +18,34 @@ import (
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	const grace = 6 * time.Second
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	arrived, release := make(chan struct{}), make(chan struct{})
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/slow" {
 			close(arrived)
 			<-release
 		}
 		fmt.Fprint(w, "done")
 	})))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: grace})
-	cl := m.client("sleep")
-	c := cl.http(httpVIP)
-	type answer struct {
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: grace})
+	cl := m.newClient("sleep")
+	c := cl.http1Client(httpVIP)
+	type result struct {
 		status int
 		body   string
 		err    error
 	}
-	slow := make(chan answer, 1)
+	slow := make(chan result, 1)
 	go func() {
 		resp, err := c.Get("http://helloworld:5000/hello/slow")
 		if err != nil {
-			slow <- answer{err: err}
+			slow <- result{err: err}
 			return
 		}
 		b, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close()
-		slow <- answer{resp.StatusCode, string(b), err}
+		slow <- result{resp.StatusCode, string(b), err}
 	}()
 	select {
 	case <-arrived:
@@ -71,7 +71,7 @@ func TestDrain(t *testing.T) {
 		t.Errorf("a new tunnel: %v", err)
 	}
 	// Clients that have not heard of it yet are still served, on a new connection.
-	if s, b := do(t, m.client("late").http(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 || b != "done" {
+	if s, b := doRequest(t, m.newClient("late").http1Client(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 || b != "done" {
 		t.Errorf("a late client: %d %q", s, b)
 	}
 	close(release)
@@ -79,57 +79,57 @@ func TestDrain(t *testing.T) {
 		t.Errorf("the request in flight: %+v", a)
 	}
 	select {
-	case err := <-m.ended:
+	case err := <-m.runResult:
 		if err != nil {
 			t.Errorf("Run: %v", err)
 		}
-		m.ended <- nil
+		m.runResult <- nil
 	case <-time.After(grace + 5*time.Second):
 		t.Error("the server does not end")
 	}
 }
 
 // The port opens when there is a certificate to serve with. Who connects before gets no alert, and is refused at once.
-func TestPortOpensWithItsCertificate(t *testing.T) {
+func TestPortOpensAfterCertificateArrives(t *testing.T) {
 	t.Parallel()
-	m := sampleMesh(t, withoutPolicy)
-	m.helloPods()
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
 	m.beforeCertificate = func() {
 		testutil.Eventually(t, "the configuration is in force", func() error {
-			if m.metric("waypoint_config_age_seconds") == "" {
+			if m.metricLine("waypoint_config_age_seconds") == "" {
 				return errNotYet
 			}
 			return nil
 		})
-		if m.addr.Load() != nil {
+		if m.hboneAddr.Load() != nil {
 			t.Error("the port is open without a certificate")
 		}
 	}
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	if s, _ := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if s, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld:5000/hello", ""); s != 200 {
 		t.Errorf("as soon as it is ready: %d", s)
 	}
 }
 
 // istiod goes away: traffic goes on with the last configuration; and what changes after its return arrives.
-func TestControlPlaneAway(t *testing.T) {
-	m := sampleMesh(t)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
+func TestControlPlaneOutage(t *testing.T) {
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
 	m.ads.stop()
 	for range 20 {
-		if s, _ := do(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 			t.Fatalf("while istiod is away: %d", s)
 		}
 	}
 	if err := m.server.Ready(); err != nil {
 		t.Errorf("not ready while istiod is away: %v", err)
 	}
-	m.editMain(withoutPolicy)
+	m.editMainListener(withoutPolicy)
 	m.ads.restart()
 	testutil.Eventually(t, "the change that came with its return", func() error {
-		if s, _ := do(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {
+		if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {
 			return fmt.Errorf("POST: %d", s)
 		}
 		return nil

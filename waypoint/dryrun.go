@@ -16,9 +16,9 @@ import (
 
 // DryRun compiles a configuration as a waypoint with that node would, and serves nobody. Secrets count as being there. The findings are those of
 // the report, part by part. Of c only Node, Compression and Extensions matter.
-func DryRun(c Config, res config.Resources) (*config.Report, []config.Finding, error) {
+func DryRun(c Config, res config.Resources) (*config.Report, []config.FieldFinding, error) {
 	s, err := New(Config{
-		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compression: c.Compression, Extensions: c.Extensions, dryRun: true,
+		Node: c.Node, Logger: slog.New(slog.DiscardHandler), Compressors: c.Compressors, Extensions: c.Extensions, dryRun: true,
 		XDS: xdsclient.Config{Target: "localhost:0", Plaintext: true}, // never asked: only Run does that
 	})
 	if err != nil {
@@ -26,10 +26,10 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.Finding, e
 	}
 	defer s.close()
 	options := s.compilerOptions()
-	options.Secret = nil
-	compile := options.AccessLog
-	options.AccessLog = func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
-		return compile(nowhere(list))
+	options.CheckSecret = nil
+	compile := options.CompileAccessLogs
+	options.CompileAccessLogs = func(list []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
+		return compile(redirectToDevNull(list))
 	}
 	compiler := config.New(options)
 	_, report := compiler.Compile(res)
@@ -37,7 +37,7 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.Finding, e
 }
 
 // nowhere returns loggers without their files, which are those of another machine.
-func nowhere(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
+func redirectToDevNull(list []*accesslogv3.AccessLog) []*accesslogv3.AccessLog {
 	out := make([]*accesslogv3.AccessLog, len(list))
 	for i, l := range list {
 		out[i] = l

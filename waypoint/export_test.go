@@ -5,4 +5,4 @@ package waypoint
 func (s *Server) Recheck() { s.tunnels.Recheck() }
 
 // ActiveRequests returns the number of requests in flight.
-func (s *Server) ActiveRequests() int64 { return s.exchange.Stats.Active.Load() }
+func (s *Server) ActiveRequests() int64 { return s.httpEnv.Stats.Active.Load() }

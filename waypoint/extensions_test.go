@@ -30,17 +30,17 @@ import (
 
 // startWithExtension starts a waypoint that runs e, and returns a function that
 // sends a request and returns its status.
-func startWithExtension(t *testing.T, e extend.Extension, config string) (*mesh, func() int) {
+func startWithExtension(t *testing.T, e extend.Extension, config string) (*testMesh, func() int) {
 	t.Helper()
-	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	m.extensions = append(m.extensions, e)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.pushPlugin("oci://gowaypoint.invalid/"+e.Name(), config)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	client := m.client("sleep").http(httpVIP)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
 	return m, func() int {
-		status, _ := do(t, client, http.MethodPost, "http://helloworld/hello", "body")
+		status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "body")
 		return status
 	}
 }
@@ -55,7 +55,7 @@ func eventuallyStatus(t *testing.T, request func() int, want int) {
 	})
 }
 
-func TestExtensionPanicsOnItsConfiguration(t *testing.T) {
+func TestExtensionConfigPanicFailsClosed(t *testing.T) {
 	m, request := startWithExtension(t, extend.Filter("paths", func(c struct{ Deny string }) extend.Hooks {
 		regexp.MustCompile(c.Deny)
 		return extend.Hooks{}
@@ -86,7 +86,7 @@ func TestExtensionPanicsOnOtherGoroutines(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, request := startWithExtension(t, middlewareOf("panics", handle), "")
+			_, request := startWithExtension(t, newMiddlewareExtension("panics", handle), "")
 			if got := request(); got != http.StatusInternalServerError {
 				t.Errorf("got status %d, want 500", got)
 			}
@@ -94,7 +94,7 @@ func TestExtensionPanicsOnOtherGoroutines(t *testing.T) {
 	}
 }
 
-func middlewareOf(name string, handle func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
+func newMiddlewareExtension(name string, handle func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
 	return extend.Middleware(name, func(struct{}) func(http.Handler) http.Handler {
 		return func(next http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(next, w, r) })
@@ -114,13 +114,13 @@ func TestExtensionIsConfiguredOnce(t *testing.T) {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}), `{"status": 201}`)
 	runtime.GC()
-	m.push(t, func() { m.editMain(withoutTimeouts) })
+	m.pushAndWait(t, func() { m.editMainListener(withoutTimeouts) })
 	if got := request(); got != 201 || calls.Load() != 1 {
 		t.Fatalf("got status %d after %d calls of configure, want 201 and 1", got, calls.Load())
 	}
 
-	m.push(t, func() { m.pushPlugin("oci://gowaypoint.invalid/status", `{"status": 202}`) })
-	m.push(t, func() { m.editMain(denyTCP(t)) })
+	m.pushAndWait(t, func() { m.pushPlugin("oci://gowaypoint.invalid/status", `{"status": 202}`) })
+	m.pushAndWait(t, func() { m.editMainListener(denyTCP(t)) })
 	if got := request(); got != 201 {
 		t.Errorf("got status %d while the next version starts, want 201", got)
 	}
@@ -134,7 +134,7 @@ func TestExtensionIsConfiguredOnce(t *testing.T) {
 func TestExtensionMetrics(t *testing.T) {
 	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "tenant_requests_total", Help: "Requests."})
 	broken := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "broken", Help: "Panics."}, func() float64 { return 1 })
-	m, request := startWithExtension(t, middlewareOf("count", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+	m, request := startWithExtension(t, newMiddlewareExtension("count", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 		counter.Inc()
 		next.ServeHTTP(w, r)
 	}).WithCollectors(counter, panickingCollector{broken}), "")
@@ -155,7 +155,7 @@ func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken coll
 // wasmFilter configures a plugin whose greeting is its name.
 func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
-		Name: name, Configuration: packed(wrapperspb.String(name)),
+		Name: name, Configuration: mustPackAny(wrapperspb.String(name)),
 		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: code}},
 	}}
 }
@@ -168,7 +168,7 @@ func moduleFile(name string) *corev3.AsyncDataSource {
 
 // stalledModules serves the test plugin. A download from /stalled signals
 // requested, and then waits until release is closed.
-func stalledModules(t *testing.T) (url string, requested, release chan struct{}) {
+func startModuleServer(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -190,7 +190,7 @@ func stalledModules(t *testing.T) (url string, requested, release chan struct{})
 // Two ports have plugins with the same filter name. While one of them loads its
 // next module, it runs its own previous plugin and not the other port's.
 func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
-	url, requested, _ := stalledModules(t)
+	url, requested, _ := startModuleServer(t)
 	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
 		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
 			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
@@ -208,21 +208,21 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 						h.HttpFilters = h.HttpFilters[1:]
 					}
 					h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
-					n.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: packed(&h)}
+					n.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(&h)}
 				}
 			}
 		}
 	}
-	m := sampleMesh(t, withoutPolicy, setPlugin(httpCluster, "guard", "/first"))
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	m.push(t, func() { m.editMain(setPlugin(grpcCluster, "other", "/first")) })
-	m.push(t, func() { m.editMain(setPlugin(httpCluster, "guard", "/stalled")) })
+	m := newSampleMesh(t, withoutPolicy, setPlugin(httpCluster, "guard", "/first"))
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	m.pushAndWait(t, func() { m.editMainListener(setPlugin(grpcCluster, "other", "/first")) })
+	m.pushAndWait(t, func() { m.editMainListener(setPlugin(httpCluster, "guard", "/stalled")) })
 	<-requested
 	req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Do", "greet response greeting")
-	resp, err := m.client("sleep").http(httpVIP).Do(req)
+	resp, err := m.newClient("sleep").http1Client(httpVIP).Do(req)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	if got := resp.Header.Get("X-Greeting"); resp.StatusCode != http.StatusOK || got != "guard" {
@@ -233,32 +233,32 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 // The download outlasts the waits for all other resources.
 func TestNotReadyWhileAModuleLoads(t *testing.T) {
 	t.Parallel()
-	url, requested, release := stalledModules(t)
-	m := sampleMesh(t, withoutPolicy, withPlugin)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
+	url, requested, release := startModuleServer(t)
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.pushPlugin(url+"/stalled", "")
 	go func() {
 		<-requested
 		time.AfterFunc(6*time.Second, func() { close(release) })
 	}()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
 		t.Errorf("the first request to a ready pod got %d, want 200", status)
 	}
 }
 
 // The plugin traps unless it gets the xds properties and can dispatch its call.
 func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	var called atomic.Bool
-	m.plainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
-	m.ads.set("service", &clusterv3.Cluster{Name: "service", LoadAssignment: mustCLA("service", "10.244.0.79", 80)})
+	m.startPlainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
+	m.ads.set("service", &clusterv3.Cluster{Name: "service", LoadAssignment: newLoadAssignment("service", "10.244.0.79", 80)})
 	m.prependFilter("wasm", wasmFilter("xds", moduleFile("wat/xds.wasm")))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
 	testutil.Eventually(t, "the plugin's call", func() error {
@@ -271,23 +271,23 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 
 // With allow_on_headers_stop_iteration, a request that the plugin denies for its
 // body never reaches the upstream.
-func TestPluginHoldsHeadersForTheBody(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+func TestPluginHoldsHeadersUntilBody(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
 	var arrived atomic.Int32
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		arrived.Add(1)
-		countBody(w, r)
+		respondWithBodySize(w, r)
 	})))
-	m.endpoints(httpCluster, podV1+":5000")
+	m.setEndpoints(httpCluster, podV1+":5000")
 	plugin := wasmFilter("stop", moduleFile("wat/stop-iteration.wasm"))
 	plugin.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
 	m.prependFilter("wasm", plugin)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	client := m.client("sleep").http(httpVIP)
-	if status, _ := do(t, client, http.MethodPost, "http://helloworld/hello", "denied"); status != 403 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
+	if status, _ := doRequest(t, client, http.MethodPost, "http://helloworld/hello", "denied"); status != 403 {
 		t.Errorf("got status %d, want 403", status)
 	}
-	status, body := do(t, client, http.MethodPost, "http://helloworld/hello", strings.Repeat("x", 300_000))
+	status, body := doRequest(t, client, http.MethodPost, "http://helloworld/hello", strings.Repeat("x", 300_000))
 	if status != 200 || body != "300000" || arrived.Load() != 1 {
 		t.Errorf("got %d %q after %d upstream requests, want 200, 300000 and 1", status, body, arrived.Load())
 	}

@@ -46,18 +46,18 @@ func (p scriptedProcessor) Process(s procv3.ExternalProcessor_ProcessServer) err
 }
 
 // prependFilter inserts an HTTP filter before all others.
-func (m *mesh) prependFilter(name string, config proto.Message) {
-	m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+func (m *testMesh) prependFilter(name string, config proto.Message) {
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
 	}))
 }
 
 // addProcessor starts a scriptedProcessor, and adds an ext_proc filter for it
 // with the given fields in JSON.
-func (m *mesh) addProcessor(fields string, responses ...string) {
+func (m *testMesh) addProcessor(fields string, responses ...string) {
 	var p scriptedProcessor
 	for _, r := range responses {
-		p.responses = append(p.responses, filtertest.Parse(m.t, &procv3.ProcessingResponse{}, r))
+		p.responses = append(p.responses, filtertest.ParseJSON(m.t, &procv3.ProcessingResponse{}, r))
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
@@ -66,17 +66,17 @@ func (m *mesh) addProcessor(fields string, responses ...string) {
 	procv3.RegisterExternalProcessorServer(server, p)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)
-	m.route("10.244.0.78:9000", l.Addr().String())
+	m.mapAddress("10.244.0.78:9000", l.Addr().String())
 	m.ads.set("processor", &clusterv3.Cluster{
-		Name: "processor", LoadAssignment: mustCLA("processor", "10.244.0.78", 9000),
+		Name: "processor", LoadAssignment: newLoadAssignment("processor", "10.244.0.78", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // This is the short form.
 	})
-	m.prependFilter("ext_proc", filtertest.Parse(m.t, &extprocv3.ExternalProcessor{},
+	m.prependFilter("ext_proc", filtertest.ParseJSON(m.t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
 }
 
 // noGoroutinesIn returns an error if a goroutine's stack has one of the substrings.
-func noGoroutinesIn(substrings ...string) error {
+func checkNoGoroutinesIn(substrings ...string) error {
 	var stacks strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
 	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
@@ -90,7 +90,7 @@ func noGoroutinesIn(substrings ...string) error {
 }
 
 // countBody responds with the size of the request body.
-func countBody(w http.ResponseWriter, r *http.Request) {
+func respondWithBodySize(w http.ResponseWriter, r *http.Request) {
 	if n, err := io.Copy(io.Discard, r.Body); err == nil {
 		fmt.Fprint(w, n)
 	}
@@ -133,13 +133,13 @@ func TestExternalProcessor(t *testing.T) {
 		}, "503 overload"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts)
-			m.hbonePod(podV1, httpApp(http.HandlerFunc(countBody)))
-			m.endpoints(httpCluster, podV1+":5000")
+			m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(respondWithBodySize)))
+			m.setEndpoints(httpCluster, podV1+":5000")
 			mode := `"processing_mode": {"response_header_mode": "SKIP", "request_body_mode": "` + c.bodyMode + `"}`
 			m.addProcessor(mode+c.fields, c.responses...)
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			client := m.client("sleep").http(httpVIP)
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			client := m.newClient("sleep").http1Client(httpVIP)
 			resp, err := client.Post("http://helloworld/hello", "text/plain", bytes.NewReader(make([]byte, 900_000)))
 			testutil.NoError(t, err)
 			body, _ := io.ReadAll(resp.Body)
@@ -147,7 +147,7 @@ func TestExternalProcessor(t *testing.T) {
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			testutil.Eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filters/extproc.") })
+			testutil.Eventually(t, "the end of the conversation", func() error { return checkNoGoroutinesIn("filters/extproc.") })
 		})
 	}
 }

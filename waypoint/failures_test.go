@@ -19,37 +19,37 @@ import (
 
 // Why a request failed is said by the proxy's own log, by access logs that ask for it, and by a metric, in the same words. A request that
 // succeeds, or that policy denies, has no such reason. The lines can be turned off; the rest stays.
-func TestWhyItFailed(t *testing.T) {
+func TestFailureReasonIsReported(t *testing.T) {
 	for _, quiet := range []bool{false, true} {
 		t.Run(fmt.Sprint("quiet=", quiet), func(t *testing.T) {
 			t.Parallel()
-			asked := filepath.Join(t.TempDir(), "asked")
-			m := sampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
-				h.AccessLog = []*accesslogv3.AccessLog{fileLog(t, asked,
+			logPath := filepath.Join(t.TempDir(), "asked")
+			m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+				h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, logPath,
 					"%RESPONSE_CODE% %DYNAMIC_METADATA(failure:cause)% %CEL(metadata.filter_metadata['failure'].reason)%, %DYNAMIC_METADATA(failure:look_at)%\n")}
 			}))
-			log := &safeBuffer{}
-			m.logger, m.quiet = slog.New(slog.NewTextHandler(log, nil)), quiet
-			m.hbonePod(podV1, httpApp(hello("v1")))
-			m.endpoints(httpCluster, podV1+":5000")
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			web := m.client("sleep").http(httpVIP)
+			log := &syncBuffer{}
+			m.logger, m.disableFailureLog = slog.New(slog.NewTextHandler(log, nil)), quiet
+			m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+			m.setEndpoints(httpCluster, podV1+":5000")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			web := m.newClient("sleep").http1Client(httpVIP)
 			for _, method := range []string{http.MethodGet, http.MethodPost} {
-				_, _ = do(t, web, method, "http://helloworld:5000/hello", "")
+				_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
 			}
-			version := m.server.Program().Version
-			m.endpoints(httpCluster)
-			m.nextProgram(t, version)
-			if s, _ := do(t, web, http.MethodGet, "http://helloworld:5000/hello?token=x", ""); s != 503 {
+			version := m.server.CompiledConfig().Version
+			m.setEndpoints(httpCluster)
+			m.waitForNewConfig(t, version)
+			if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello?token=x", ""); s != 503 {
 				t.Fatal(s)
 			}
 
-			const why = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
-			got := linesOf(t, asked, 3)
-			if got[0] != "200 - -, -" || got[1] != "403 - -, -" || !strings.HasPrefix(got[2], "503 no_endpoints "+why+", Check that the selector of Service helloworld.default matches") {
+			const reason = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
+			got := waitForLines(t, logPath, 3)
+			if got[0] != "200 - -, -" || got[1] != "403 - -, -" || !strings.HasPrefix(got[2], "503 no_endpoints "+reason+", Check that the selector of Service helloworld.default matches") {
 				t.Errorf("got\n%s", strings.Join(got, "\n"))
 			}
-			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + why + `" look_at="`
+			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + reason + `" look_at="`
 			if quiet {
 				time.Sleep(100 * time.Millisecond)
 			} else {
@@ -70,7 +70,7 @@ func TestWhyItFailed(t *testing.T) {
 					t.Errorf("no %s", want)
 				}
 			}
-			if all := m.server.Failures().All(); len(all) != 1 || all[0].Reason != why || all[0].Count != 1 {
+			if all := m.server.Failures().All(); len(all) != 1 || all[0].Reason != reason || all[0].Count != 1 {
 				t.Errorf("%+v", all)
 			}
 		})

@@ -54,7 +54,7 @@ func editHTTP(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener
 	}
 }
 
-func (m *mesh) nacked(t *testing.T, words ...string) {
+func (m *testMesh) waitForNACK(t *testing.T, words ...string) {
 	t.Helper()
 	testutil.Eventually(t, "a NACK with "+strings.Join(words, ", "), func() error {
 		m.ads.mu.Lock()
@@ -72,10 +72,10 @@ func (m *mesh) nacked(t *testing.T, words ...string) {
 	})
 }
 
-func (m *mesh) nextProgram(t *testing.T, before uint64) {
+func (m *testMesh) waitForNewConfig(t *testing.T, before uint64) {
 	t.Helper()
 	testutil.Eventually(t, "another program", func() error {
-		if m.server.Program().Version == before {
+		if m.server.CompiledConfig().Version == before {
 			return errNotYet
 		}
 		return nil
@@ -84,24 +84,24 @@ func (m *mesh) nextProgram(t *testing.T, before uint64) {
 
 // What is wrong in one resource is said by name and field, and the other services go on working.
 func TestBadConfiguration(t *testing.T) {
-	healthy := func(t *testing.T, m *mesh) {
+	healthy := func(t *testing.T, m *testMesh) {
 		t.Helper()
-		conn, err := m.client("sleep").tunnel(tcpVIP)
+		conn, err := m.newClient("sleep").openTunnel(tcpVIP)
 		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		if line, err := bufio.NewReader(conn).ReadString('\n'); line != "220 who are you?\n" {
 			t.Errorf("the TCP service: %q %v", line, err)
 		}
 	}
-	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *mesh {
-		m := sampleMesh(t, append(edit, withoutPolicy)...)
-		m.hbonePod(podV1, greeter)
-		m.endpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
-		m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	start := func(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
+		m := newSampleMesh(t, append(edit, withoutPolicy)...)
+		m.startHBONEPod(podV1, serveGreeter)
+		m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
+		m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 		return m
 	}
-	get := func(t *testing.T, m *mesh) (int, string) {
-		return do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld:5000/hello", "")
+	get := func(t *testing.T, m *testMesh) (int, string) {
+		return doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld:5000/hello", "")
 	}
 
 	t.Run("unknown filter", func(t *testing.T) {
@@ -114,40 +114,40 @@ func TestBadConfiguration(t *testing.T) {
 			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
 		}
 		found := false
-		for _, r := range m.server.Report().Refusals {
+		for _, r := range m.server.Report().FailedParts {
 			found = found || strings.Contains(r.Resource, httpChain) && strings.Contains(r.Reason, "my.processor")
 		}
 		if !found {
-			t.Errorf("the census does not name it: %v", m.server.Report().Refusals)
+			t.Errorf("the census does not name it: %v", m.server.Report().FailedParts)
 		}
 		healthy(t, m)
 	})
 
 	t.Run("broken regex", func(t *testing.T) {
 		m := start(t)
-		m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
 				PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 		}))
-		m.nacked(t, "main_internal", "regex")
+		m.waitForNACK(t, "main_internal", "regex")
 		healthy(t, m)
 	})
 
 	t.Run("invalid address", func(t *testing.T) {
 		m := start(t)
 		m.ads.set("bad", &clusterv3.Cluster{Name: "bad", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
-			LoadAssignment: mustCLA("bad", "300.1.2.3", 80)})
-		m.nacked(t, "bad", "address")
+			LoadAssignment: newLoadAssignment("bad", "300.1.2.3", 80)})
+		m.waitForNACK(t, "bad", "address")
 		healthy(t, m)
 	})
 
 	t.Run("truncated protobuf", func(t *testing.T) {
 		m := start(t)
 		m.ads.mu.Lock()
-		whole := m.ads.res[xdsclient.TypeCluster][httpCluster].GetValue()
+		whole := m.ads.resources[xdsclient.TypeCluster][httpCluster].GetValue()
 		m.ads.mu.Unlock()
 		m.ads.setRaw(httpCluster, xdsclient.TypeCluster, whole[:len(whole)-3])
-		m.nacked(t, httpCluster)
+		m.waitForNACK(t, httpCluster)
 		healthy(t, m)
 		if s, _ := get(t, m); s != 502 { // the cluster is as it was: its pod answers, though not in HTTP
 			t.Errorf("%d", s)
@@ -157,12 +157,12 @@ func TestBadConfiguration(t *testing.T) {
 
 // Malformed requests get an error, and the backend hears nothing of them.
 func TestMalformedRequests(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+	m := newSampleMesh(t, withoutPolicy)
 	var reached atomic.Int64
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) })))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { reached.Add(1) })))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
 	for name, tc := range map[string]struct {
 		raw  string
 		want int
@@ -180,7 +180,7 @@ func TestMalformedRequests(t *testing.T) {
 		"no host":             {"GET /hello HTTP/1.1\r\n\r\n", 400},
 		"too large":           {"GET /hello HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("a", 70<<10) + "\r\n\r\n", 431},
 	} {
-		conn, err := c.tunnel(httpVIP)
+		conn, err := c.openTunnel(httpVIP)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, tc.raw)
 		testutil.NoError(t, err)
@@ -202,11 +202,11 @@ func TestMalformedRequests(t *testing.T) {
 
 // A body that breaks the rules in its middle is the client's fault, although the request is on its way by then.
 func TestMalformedBody(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
 	testutil.NoError(t, err)
@@ -222,12 +222,12 @@ func TestMalformedBody(t *testing.T) {
 }
 
 // A client whose connection ends within its request has gone: nobody answers it, and the endpoint is not to blame.
-func TestBodyThatEndsTooSoon(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+func TestTruncatedRequestBody(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
 	testutil.NoError(t, err)
@@ -240,24 +240,24 @@ func TestBodyThatEndsTooSoon(t *testing.T) {
 
 // A backend that breaks off before its answer is tried again elsewhere when nothing was sent, and else answered for.
 func TestBackendFaults(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.endpoints(httpCluster, podV1+":5000") // nobody listens there
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
-	if s, body := do(t, c, "GET", "http://helloworld:5000/hello", ""); s != 503 ||
+	m := newSampleMesh(t, withoutPolicy)
+	m.setEndpoints(httpCluster, podV1+":5000") // nobody listens there
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
+	if s, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 503 ||
 		!strings.HasPrefix(body, "upstream connect error or disconnect/reset before headers. retried and the latest reset reason: remote connection failure") {
 		t.Errorf("nobody there: %d %q", s, body)
 	}
 
 	var broken atomic.Int64
-	m.hbonePod(podV1, func(c net.Conn) {
+	m.startHBONEPod(podV1, func(c net.Conn) {
 		if r, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			_, _ = io.Copy(io.Discard, r.Body) // or closing would reset the connection
 			broken.Add(1)
 			_ = c.Close()
 		}
 	})
-	if s, body := do(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 || !strings.Contains(body, "connection termination") {
+	if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 503 || !strings.Contains(body, "connection termination") {
 		t.Errorf("breaks off: %d %q", s, body)
 	}
 	if n := broken.Load(); n != 1 {
@@ -265,8 +265,8 @@ func TestBackendFaults(t *testing.T) {
 	}
 
 	// One of two endpoints is dead: nobody notices.
-	m.hbonePod(podV2, httpApp(hello("v2")))
-	m.endpoints(httpCluster, "10.244.0.99:5000", podV2+":5000")
+	m.startHBONEPod(podV2, httpApp(helloHandler("v2")))
+	m.setEndpoints(httpCluster, "10.244.0.99:5000", podV2+":5000")
 	testutil.Eventually(t, "both endpoints are known", func() error {
 		if n := len(m.server.Clusters().Get(httpCluster).Hosts()); n != 2 {
 			return fmt.Errorf("%d are", n)
@@ -274,24 +274,24 @@ func TestBackendFaults(t *testing.T) {
 		return nil
 	})
 	for range 20 {
-		if s, body := do(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 200 {
+		if s, body := doRequest(t, c, "POST", "http://helloworld:5000/hello", "x"); s != 200 {
 			t.Fatalf("with a dead endpoint beside it: %d %q", s, body)
 		}
 	}
 }
 
 // An answer that breaks off in its middle must not look complete.
-func TestCutOffResponse(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, func(c net.Conn) {
+func TestTruncatedResponse(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
 		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
 			_ = c.Close()
 		}
 	})
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	resp, err := m.client("sleep").http(httpVIP).Get("http://helloworld:5000/hello")
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	resp, err := m.newClient("sleep").http1Client(httpVIP).Get("http://helloworld:5000/hello")
 	if err != nil {
 		return // the reset overtook the head
 	}
@@ -303,7 +303,7 @@ func TestCutOffResponse(t *testing.T) {
 
 // A route's timeout holds, and a client's header does not change it.
 func TestRouteTimeout(t *testing.T) {
-	m := sampleMesh(t, func(l *listenerv3.Listener) {
+	m := newSampleMesh(t, func(l *listenerv3.Listener) {
 		withoutPolicy(l)
 		editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			for _, v := range h.GetRouteConfig().GetVirtualHosts() {
@@ -313,13 +313,13 @@ func TestRouteTimeout(t *testing.T) {
 			}
 		})(l)
 	})
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Envoy-Upstream-Rq-Timeout-Ms", "20000")
-	resp, err := m.client("sleep").http(httpVIP).Do(req)
+	resp, err := m.newClient("sleep").http1Client(httpVIP).Do(req)
 	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout || string(b) != "upstream request timeout" {
@@ -328,17 +328,17 @@ func TestRouteTimeout(t *testing.T) {
 }
 
 // A client that leaves takes its request with it.
-func TestClientLeaves(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+func TestClientResetCancelsUpstream(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
 	began, ended := make(chan struct{}), make(chan struct{})
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		close(began)
 		<-r.Context().Done()
 		close(ended)
 	})))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 	<-began
@@ -350,7 +350,7 @@ func TestClientLeaves(t *testing.T) {
 	}
 }
 
-func mustCLA(name, addr string, port uint32) *endpointv3.ClusterLoadAssignment {
+func newLoadAssignment(name, addr string, port uint32) *endpointv3.ClusterLoadAssignment {
 	return &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{LbEndpoints: []*endpointv3.LbEndpoint{{
 		HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
 			Address: addr, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port}}}}}},

@@ -16,7 +16,7 @@ import (
 )
 
 // watchMessage is the size of each message that a watch server sends.
-const watchMessage = 32 << 10
+const watchMessageSize = 32 << 10
 
 // A gRPC server with default settings closes connections that get too many
 // PINGs while it is not sending. That happens when it has sent a snapshot and the
@@ -27,7 +27,7 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 		var n wrapperspb.Int64Value
 		err := s.RecvMsg(&n)
 		for i := int64(0); err == nil && i < n.GetValue(); i++ {
-			err = s.SendMsg(wrapperspb.Bytes(make([]byte, watchMessage)))
+			err = s.SendMsg(wrapperspb.Bytes(make([]byte, watchMessageSize)))
 		}
 		if err == nil {
 			err = s.RecvMsg(&n)
@@ -37,9 +37,9 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 		}
 		return err
 	}))
-	conns := &oneConn{c: make(chan net.Conn, 8)}
+	conns := &singleConnListener{conns: make(chan net.Conn, 8)}
 	go func() { _ = server.Serve(conns) }()
-	checkSlowWatch(t, func(c net.Conn) { conns.c <- c })
+	checkSlowWatch(t, func(c net.Conn) { conns.conns <- c })
 }
 
 // checkSlowWatch reads a long stream slowly, next to another client's idle stream,
@@ -47,14 +47,14 @@ func TestGRPCServerKeepsConnection(t *testing.T) {
 // must send that many messages.
 func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 	const messages, readSlowly = 300, 100
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
-	m.hbonePod(podV1, func(c net.Conn) { serve(newDistantConn(c, 15*time.Millisecond)) })
-	m.endpoints(grpcCluster, podV1+":6000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.startHBONEPod(podV1, func(c net.Conn) { serve(newDelayedConn(c, 15*time.Millisecond)) })
+	m.setEndpoints(grpcCluster, podV1+":6000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	watch := func(account string, n int64) grpc.ClientStream {
-		c := m.client(account)
+		c := m.newClient(account)
 		conn, err := grpc.NewClient("passthrough:///helloworld", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.tunnel(grpcVIP) }),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(grpcVIP) }),
 			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
@@ -83,14 +83,14 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 }
 
 // distantConn delays everything that is written to it.
-type distantConn struct {
+type delayedConn struct {
 	net.Conn
 	delay time.Duration
 	queue chan func() (more bool)
 }
 
-func newDistantConn(c net.Conn, delay time.Duration) net.Conn {
-	d := &distantConn{c, delay, make(chan func() bool, 4096)}
+func newDelayedConn(c net.Conn, delay time.Duration) net.Conn {
+	d := &delayedConn{c, delay, make(chan func() bool, 4096)}
 	go func() {
 		for more := true; more; {
 			more = (<-d.queue)()
@@ -99,7 +99,7 @@ func newDistantConn(c net.Conn, delay time.Duration) net.Conn {
 	return d
 }
 
-func (d *distantConn) Write(p []byte) (int, error) {
+func (d *delayedConn) Write(p []byte) (int, error) {
 	b, due := bytes.Clone(p), time.Now().Add(d.delay)
 	d.queue <- func() bool {
 		time.Sleep(time.Until(due))
@@ -109,7 +109,7 @@ func (d *distantConn) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func (d *distantConn) Close() error {
+func (d *delayedConn) Close() error {
 	d.queue <- func() bool { _ = d.Conn.Close(); return false }
 	return nil
 }

@@ -18,17 +18,17 @@ import (
 // A client sees the connection manager's HTTP/2 options in the first frames.
 func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
-	m := sampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{
 			MaxConcurrentStreams:        wrapperspb.UInt32(streams),
 			InitialStreamWindowSize:     wrapperspb.UInt32(streamWindow),
 			InitialConnectionWindowSize: wrapperspb.UInt32(connectionWindow),
 		}
 	}))
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	tunnel, err := m.client("sleep").tunnel(httpVIP)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	tunnel, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(tunnel, http2.ClientPreface)
 	testutil.NoError(t, err)

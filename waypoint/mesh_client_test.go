@@ -16,38 +16,38 @@ import (
 )
 
 // client is a pod's ztunnel: one HBONE connection.
-type client struct {
-	m    *mesh
+type hboneClient struct {
+	mesh *testMesh
 	conn *h2.Conn
 }
 
-func (m *mesh) client(sa string) *client {
+func (m *testMesh) newClient(sa string) *hboneClient {
 	m.t.Helper()
-	return m.connect(sa, *m.addr.Load())
+	return m.dialHBONE(sa, *m.hboneAddr.Load())
 }
 
 // directly is a client that has no waypoint between itself and a pod behind HBONE.
-func (m *mesh) directly(pod string) *client {
+func (m *testMesh) newDirectClient(pod string) *hboneClient {
 	m.t.Helper()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.connect("sleep", m.hosts[pod+":15008"])
+	return m.dialHBONE("sleep", m.loopbackAddrs[pod+":15008"])
 }
 
-func (m *mesh) connect(sa, addr string) *client {
+func (m *testMesh) dialHBONE(sa, addr string) *hboneClient {
 	m.t.Helper()
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
 	cfg.InsecureSkipVerify = true
 	raw, err := tls.Dial("tcp", addr, cfg)
 	testutil.NoError(m.t, err)
-	c := &client{m: m, conn: h2.NewClient(raw, h2.Options{})}
+	c := &hboneClient{mesh: m, conn: h2.NewClient(raw, h2.Options{})}
 	go func() { _ = c.conn.Serve() }()
 	m.t.Cleanup(func() { c.conn.Close(nil) })
 	return c
 }
 
 // tunnel opens a CONNECT to authority.
-func (c *client) tunnel(authority string) (net.Conn, error) {
+func (c *hboneClient) openTunnel(authority string) (net.Conn, error) {
 	s, err := c.conn.Open()
 	if err != nil {
 		return nil, err
@@ -62,30 +62,30 @@ func (c *client) tunnel(authority string) (net.Conn, error) {
 }
 
 // http is an HTTP/1.1 client whose connections are tunnels to authority.
-func (c *client) http(authority string) *http.Client {
+func (c *hboneClient) http1Client(authority string) *http.Client {
 	dial := func(context.Context, string, string) (net.Conn, error) {
-		conn, err := c.tunnel(authority)
+		conn, err := c.openTunnel(authority)
 		if err != nil {
 			return nil, err
 		}
 		return ignoreWriteErrors{conn}, nil
 	}
 	tr := &http.Transport{DialContext: dial, DisableCompression: true}
-	c.m.t.Cleanup(tr.CloseIdleConnections)
+	c.mesh.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 10 * time.Second, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
 // http2 is an HTTP/2 prior-knowledge client.
-func (c *client) http2(authority string) *http.Client {
+func (c *hboneClient) http2Client(authority string) *http.Client {
 	p := new(http.Protocols)
 	p.SetUnencryptedHTTP2(true)
-	tr := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return c.tunnel(authority) }, Protocols: p}
-	c.m.t.Cleanup(tr.CloseIdleConnections)
+	tr := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return c.openTunnel(authority) }, Protocols: p}
+	c.mesh.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 10 * time.Second}
 }
 
 // do makes a request and returns status and body.
-func do(t *testing.T, c *http.Client, method, url, body string) (int, string) {
+func doRequest(t *testing.T, c *http.Client, method, url, body string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, bytes.NewReader([]byte(body)))
 	testutil.NoError(t, err)

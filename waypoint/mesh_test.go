@@ -44,42 +44,44 @@ import (
 // mesh is what stands around a waypoint in these tests: a control plane that sends what it is told over a real ADS stream, a
 // CA, clients with certificates, and pods behind HBONE terminators. Addresses of pods are virtual; Config.Dialer leads them to
 // loopback sockets.
-type mesh struct {
-	t       *testing.T
-	ca      *testpki.Certificate
-	ads     *ads
-	server  *waypoint.Server
-	logger  *slog.Logger // nil: the test's
-	reasons bool         // see Config.LogReasons
-	quiet   bool         // see Config.QuietFailures
+type testMesh struct {
+	t                 *testing.T
+	ca                *testpki.Certificate
+	ads               *fakeADS
+	server            *waypoint.Server
+	logger            *slog.Logger // nil: the test's
+	logDenialReasons  bool         // see Config.LogReasons
+	disableFailureLog bool         // see Config.QuietFailures
 
 	extensions   []extend.Extension // see Config.Extensions
 	baggage      string             // what pods answer a CONNECT with
-	life         compiled.ConnectionLife
+	connLifetime compiled.ConnectionLifetime
 	drainTime    time.Duration // see Config.DrainTime
 	windowBudget int64         // see Config.WindowBudget
 	// beforeCertificate runs, beside the waypoint, before that gets its certificate; nil: it has one from the start.
 	beforeCertificate func()
 	stop              context.CancelFunc
-	ended             chan error
+	runResult         chan error
 
-	addr  atomic.Pointer[string] // of the HBONE port
-	mu    sync.Mutex
-	hosts map[string]string // "10.244.0.2:15008" → loopback address
+	hboneAddr     atomic.Pointer[string] // of the HBONE port
+	mu            sync.Mutex
+	loopbackAddrs map[string]string // "10.244.0.2:15008" → loopback address
 }
 
-func newMesh(t *testing.T) *mesh {
-	m := &mesh{t: t, ca: testpki.NewCA("test"), hosts: map[string]string{}, ended: make(chan error, 1)}
-	m.ads = newADS(t)
+func newTestMesh(t *testing.T) *testMesh {
+	m := &testMesh{t: t, ca: testpki.NewCA("test"), loopbackAddrs: map[string]string{}, runResult: make(chan error, 1)}
+	m.ads = newFakeADS(t)
 	return m
 }
 
 // start runs a waypoint against the control plane and waits until it is ready.
-func (m *mesh) start(drain waypoint.Drain) {
+func (m *testMesh) start(drain waypoint.DrainOptions) {
 	m.t.Helper()
 	store := identity.NewStore(identity.StoreOptions{})
-	cert, key := m.issue("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
-	certify := func() error { return errors.Join(store.SetWorkload(cert, key), store.SetAnchors(m.ca.PEM())) }
+	cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
+	certify := func() error {
+		return errors.Join(store.SetWorkloadCertificate(cert, key), store.SetAnchors(m.ca.PEM()))
+	}
 	if m.beforeCertificate == nil {
 		testutil.NoError(m.t, certify())
 	}
@@ -99,19 +101,19 @@ func (m *mesh) start(drain waypoint.Drain) {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err == nil {
 				a := l.Addr().String()
-				m.addr.Store(&a)
+				m.hboneAddr.Store(&a)
 			}
 			return l, err
 		},
 		Dialer: m,
 		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.windowBudget,
-		Logger: m.logger, LogReasons: m.reasons, QuietFailures: m.quiet, Life: m.life, Extensions: m.extensions,
+		Logger: m.logger, LogDenialReasons: m.logDenialReasons, DisableFailureLog: m.disableFailureLog, ConnectionLifetime: m.connLifetime, Extensions: m.extensions,
 	})
 	testutil.NoError(m.t, err)
 	m.server = s
 	ctx, stop := context.WithCancel(context.Background())
 	m.stop = stop
-	go func() { m.ended <- s.Run(ctx) }()
+	go func() { m.runResult <- s.Run(ctx) }()
 	if m.beforeCertificate != nil {
 		go func() {
 			m.beforeCertificate()
@@ -123,7 +125,7 @@ func (m *mesh) start(drain waypoint.Drain) {
 	m.t.Cleanup(func() {
 		stop()
 		select {
-		case err := <-m.ended:
+		case err := <-m.runResult:
 			if err != nil {
 				m.t.Error("the server:", err)
 			}
@@ -135,9 +137,9 @@ func (m *mesh) start(drain waypoint.Drain) {
 }
 
 // DialContext leads a pod's address to its loopback socket.
-func (m *mesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (m *testMesh) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	m.mu.Lock()
-	real, ok := m.hosts[address]
+	real, ok := m.loopbackAddrs[address]
 	m.mu.Unlock()
 	if !ok {
 		return nil, fmt.Errorf("connect: no route to host %s", address)
@@ -147,21 +149,21 @@ func (m *mesh) DialContext(ctx context.Context, network, address string) (net.Co
 }
 
 // hbonePod serves app, called for each connection, behind an HBONE terminator at ip:15008, as ztunnel does: over a socket.
-func (m *mesh) hbonePod(ip string, app func(net.Conn)) *pod {
+func (m *testMesh) startHBONEPod(ip string, app func(net.Conn)) *hbonePod {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/helloworld", tls.RequireAndVerifyClientCert)
-	p := &pod{}
+	p := &hbonePod{}
 	a := &hbone.Acceptor{
-		TLS: func() (*tls.Config, error) { return cfg, nil }, H2: func() h2.Options { return h2.Options{} },
-		Opened: func(*hbone.Conn) { p.connections.Add(1) }, Logger: slog.Default(),
+		TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} },
+		OnOpen: func(*hbone.Conn) { p.connectionCount.Add(1) }, Logger: slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err != nil {
 				return
 			}
-			p.tunnels.Add(1)
+			p.tunnelCount.Add(1)
 			ok := message.Head{Status: 200}
 			if m.baggage != "" {
 				ok.Fields.Set(header.Baggage, m.baggage)
@@ -169,41 +171,41 @@ func (m *mesh) hbonePod(ip string, app func(net.Conn)) *pod {
 			if s.WriteHead(&ok, false) != nil || s.Flush() != nil {
 				return
 			}
-			bridge(s.Tunnel(), app)
+			bridgeTunnel(s.Tunnel(), app)
 		},
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m.t.Cleanup(cancel)
 	go func() { _ = a.Serve(ctx, l) }()
 	p.acceptor = a
-	m.route(ip+":15008", l.Addr().String())
+	m.mapAddress(ip+":15008", l.Addr().String())
 	return p
 }
 
-type pod struct {
-	acceptor             *hbone.Acceptor
-	connections, tunnels atomic.Int64
+type hbonePod struct {
+	acceptor                     *hbone.Acceptor
+	connectionCount, tunnelCount atomic.Int64
 }
 
-func (m *mesh) route(virtual, real string) {
+func (m *testMesh) mapAddress(virtual, real string) {
 	m.mu.Lock()
-	m.hosts[virtual] = real
+	m.loopbackAddrs[virtual] = real
 	m.mu.Unlock()
 }
 
 // plainPod serves an HTTP handler on a pod's own port, without HBONE.
-func (m *mesh) plainPod(addr string, h http.Handler) {
+func (m *testMesh) startPlainPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	s := &http.Server{Handler: h}
 	go func() { _ = s.Serve(l) }()
 	m.t.Cleanup(func() { _ = s.Close() })
-	m.route(addr, l.Addr().String())
+	m.mapAddress(addr, l.Addr().String())
 }
 
 // bridge connects a tunnel with app over a TCP connection, half-closes included.
-func bridge(t message.Conn, app func(net.Conn)) {
+func bridgeTunnel(t message.Conn, app func(net.Conn)) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return
@@ -242,30 +244,30 @@ func httpApp(h http.Handler) func(net.Conn) {
 	p.SetHTTP1(true)
 	p.SetUnencryptedHTTP2(true)
 	return func(c net.Conn) {
-		l := &oneConn{c: make(chan net.Conn, 1)}
-		l.c <- c
+		l := &singleConnListener{conns: make(chan net.Conn, 1)}
+		l.conns <- c
 		_ = (&http.Server{Handler: h, Protocols: p}).Serve(l)
 	}
 }
 
 // oneConn is a listener for one connection. It never ends: the connection's goroutine belongs to the server.
-type oneConn struct{ c chan net.Conn }
+type singleConnListener struct{ conns chan net.Conn }
 
-func (l *oneConn) Accept() (net.Conn, error) { return <-l.c, nil }
-func (l *oneConn) Close() error              { return nil }
-func (l *oneConn) Addr() net.Addr            { return &net.TCPAddr{} }
+func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }
+func (l *singleConnListener) Close() error              { return nil }
+func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} }
 
 // --- certificates
 
-func (m *mesh) issue(id string, life time.Duration) (certPEM, keyPEM []byte) {
+func (m *testMesh) issueCert(id string, life time.Duration) (certPEM, keyPEM []byte) {
 	template := testpki.WorkloadTemplate(id)
 	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(life)
 	c := m.ca.Issue(template)
 	return c.PEM(), c.KeyPEM()
 }
 
-func (m *mesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
-	c, k := m.issue(id, time.Hour)
+func (m *testMesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
+	c, k := m.issueCert(id, time.Hour)
 	pair, err := tls.X509KeyPair(c, k)
 	testutil.NoError(m.t, err)
 	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: m.ca.Pool(), ClientAuth: auth, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13}
@@ -274,31 +276,31 @@ func (m *mesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
 // --- control plane
 
 // ads sends resources over delta ADS: all of a type when it is asked for, and what changes afterwards.
-type ads struct {
+type fakeADS struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	t    *testing.T
 	addr string
 
 	server *grpc.Server
 
-	mu      sync.Mutex
-	res     map[string]map[string]*anypb.Any // type → name → resource
-	changed chan struct{}                    // closed when res changed
-	acks    map[string]int
-	nacks   []string
-	silent  string // the name of a resource that is withheld from subscribers
+	mu           sync.Mutex
+	resources    map[string]map[string]*anypb.Any // type → name → resource
+	changed      chan struct{}                    // closed when res changed
+	acks         map[string]int
+	nacks        []string
+	withheldName string // the name of a resource that is withheld from subscribers
 }
 
-func newADS(t *testing.T) *ads {
+func newFakeADS(t *testing.T) *fakeADS {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
-	a := &ads{t: t, addr: l.Addr().String(), res: map[string]map[string]*anypb.Any{}, changed: make(chan struct{}), acks: map[string]int{}}
+	a := &fakeADS{t: t, addr: l.Addr().String(), resources: map[string]map[string]*anypb.Any{}, changed: make(chan struct{}), acks: map[string]int{}}
 	a.serve(l)
 	t.Cleanup(func() { a.server.Stop() })
 	return a
 }
 
-func (a *ads) serve(l net.Listener) {
+func (a *fakeADS) serve(l net.Listener) {
 	s := grpc.NewServer()
 	a.server = s
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(s, a)
@@ -306,9 +308,9 @@ func (a *ads) serve(l net.Listener) {
 }
 
 // stop ends the control plane; restart brings it back at the same address.
-func (a *ads) stop() { a.server.Stop() }
+func (a *fakeADS) stop() { a.server.Stop() }
 
-func (a *ads) restart() {
+func (a *fakeADS) restart() {
 	a.t.Helper()
 	l, err := net.Listen("tcp", a.addr)
 	testutil.NoError(a.t, err)
@@ -316,7 +318,7 @@ func (a *ads) restart() {
 }
 
 // load takes the resources of a sample file.
-func (a *ads) load(path string) {
+func (a *fakeADS) loadFile(path string) {
 	a.t.Helper()
 	b, err := os.ReadFile(path)
 	testutil.NoError(a.t, err)
@@ -335,7 +337,7 @@ func (a *ads) load(path string) {
 }
 
 // endpoints makes HBONE pods the only endpoints of a cluster.
-func (m *mesh) endpoints(cluster string, pods ...string) {
+func (m *testMesh) setEndpoints(cluster string, pods ...string) {
 	m.t.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{ClusterName: cluster, Endpoints: []*endpointv3.LocalityLbEndpoints{{}}}
 	for _, p := range pods {
@@ -362,58 +364,58 @@ func resourceName(m proto.Message) string {
 }
 
 // set puts a resource into force.
-func (a *ads) set(name string, m proto.Message) {
+func (a *fakeADS) set(name string, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	testutil.NoError(a.t, err)
 	a.setRaw(name, "type.googleapis.com/"+string(m.ProtoReflect().Descriptor().FullName()), b)
 }
 
-func (a *ads) setRaw(name, typeURL string, b []byte) {
+func (a *fakeADS) setRaw(name, typeURL string, b []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.res[typeURL] == nil {
-		a.res[typeURL] = map[string]*anypb.Any{}
+	if a.resources[typeURL] == nil {
+		a.resources[typeURL] = map[string]*anypb.Any{}
 	}
-	a.res[typeURL][name] = &anypb.Any{TypeUrl: typeURL, Value: b}
+	a.resources[typeURL][name] = &anypb.Any{TypeUrl: typeURL, Value: b}
 	close(a.changed)
 	a.changed = make(chan struct{})
 }
 
 // clear takes all resources of a type out of force, and returns them.
-func (a *ads) clear(typeURL string) map[string]*anypb.Any {
+func (a *fakeADS) removeAll(typeURL string) map[string]*anypb.Any {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	was := a.res[typeURL]
-	a.res[typeURL] = nil
+	was := a.resources[typeURL]
+	a.resources[typeURL] = nil
 	close(a.changed)
 	a.changed = make(chan struct{})
 	return was
 }
 
 // remove takes a resource out of force.
-func (a *ads) remove(typeURL, name string) {
+func (a *fakeADS) remove(typeURL, name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	delete(a.res[typeURL], name)
+	delete(a.resources[typeURL], name)
 	close(a.changed)
 	a.changed = make(chan struct{})
 }
 
 // silence withholds the endpoints or the extension config with the given name.
-func (a *ads) silence(cluster string) {
+func (a *fakeADS) withhold(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.silent = cluster
+	a.withheldName = cluster
 }
 
 // accepted is how many responses of a type were accepted.
-func (a *ads) accepted(typeURL string) int {
+func (a *fakeADS) ackCount(typeURL string) int {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.acks[typeURL]
 }
 
-func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (a *fakeADS) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
 	type watch struct {
 		wildcard bool
 		names    map[string]bool
@@ -444,15 +446,15 @@ func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoverySer
 				continue
 			}
 			resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: typ}
-			for name, r := range a.res[typ] {
-				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) && (w.wildcard || name != a.silent) {
+			for name, r := range a.resources[typ] {
+				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) && (w.wildcard || name != a.withheldName) {
 					w.sent[name] = string(r.GetValue())
 					resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: r})
 				}
 			}
 			if typ == xdsclient.TypeEndpoint { // istiod answers for a service that it does not know with an empty assignment
 				for name := range w.names {
-					if _, ok := w.sent[name]; !ok && a.res[typ][name] == nil {
+					if _, ok := w.sent[name]; !ok && a.resources[typ][name] == nil {
 						w.sent[name] = ""
 						empty, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
 						testutil.NoError(a.t, err)
@@ -461,7 +463,7 @@ func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoverySer
 				}
 			}
 			for name, v := range w.sent {
-				if v != "" && a.res[typ][name] == nil {
+				if v != "" && a.resources[typ][name] == nil {
 					delete(w.sent, name)
 					resp.RemovedResources = append(resp.RemovedResources, name)
 				}

@@ -20,25 +20,25 @@ import (
 
 // figures is the table of the proxy's own metrics, beside Istio's: what is configured and not honoured, how old the configuration is, what the data
 // path does, and what was dropped rather than let anybody wait. Their names begin with waypoint_.
-func (s *Server) figures() []promfunc.Figure {
-	x, tcp, t, out := &s.exchange.Stats, &s.tcp.Stats, s.tunnels, s.outputs
-	return []promfunc.Figure{
-		{Name: "config_fields", Labels: []string{"class"}, Values: s.fieldsByClass, Type: gauge, Help: "xDS fields set in the active configuration, by support class."},
-		promfunc.Gauge("config_refusals", func() int { return len(s.Report().Refusals) }, "Filter chains, routes and other resources that reject traffic because their configuration is unsupported; see /census."),
-		{Name: "config_behind", Labels: []string{"serves"}, Values: s.behind, Type: gauge,
+func (s *Server) proxyMetrics() []promfunc.Metric {
+	x, tcp, t, out := &s.httpEnv.Stats, &s.tcpEnv.Stats, s.tunnels, s.telemetry
+	return []promfunc.Metric{
+		{Name: "config_fields", Labels: []string{"class"}, Collect: s.collectFieldsByClass, Type: gauge, Help: "xDS fields set in the active configuration, by support class."},
+		promfunc.Gauge("config_refusals", func() int { return len(s.Report().FailedParts) }, "Filter chains, routes and other resources that reject traffic because their configuration is unsupported; see /census."),
+		{Name: "config_behind", Labels: []string{"serves"}, Collect: s.collectUnappliedCount, Type: gauge,
 			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good if the previous version is still active, or nobody if the resource fails closed."},
-		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Values: s.behindFor, Type: gauge,
+		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Collect: s.collectUnappliedAge, Type: gauge,
 			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest are exported."},
-		{Name: "problems", Labels: []string{"problem"}, Values: s.problemsByKind, Type: gauge,
+		{Name: "problems", Labels: []string{"problem"}, Collect: s.collectProblemsByKind, Type: gauge,
 			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 if the whole waypoint is affected. See /top for details."},
-		promfunc.Counter("config_compiles_total", s.updates.Compiles.Load, "Configuration compilations."),
-		promfunc.Gauge("config_compile_seconds", func() float64 { return time.Duration(s.updates.CompileTime.Load()).Seconds() }, "Duration of the last configuration compilation."),
-		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.", Values: func(show promfunc.Show) {
-			if at := s.updates.Swapped.Load(); at != 0 {
-				show(time.Since(time.Unix(0, at)).Seconds())
+		promfunc.Counter("config_compiles_total", s.updater.CompileCount.Load, "Configuration compilations."),
+		promfunc.Gauge("config_compile_seconds", func() float64 { return time.Duration(s.updater.LastCompileNanos.Load()).Seconds() }, "Duration of the last configuration compilation."),
+		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.", Collect: func(emit promfunc.EmitFunc) {
+			if at := s.updater.LastActivated.Load(); at != 0 {
+				emit(time.Since(time.Unix(0, at)).Seconds())
 			}
 		}},
-		promfunc.Gauge("config_version", func() uint64 { return s.inForce.Load().Version }, "Sequence number of the active configuration within this process."),
+		promfunc.Gauge("config_version", func() uint64 { return s.activeConfig.Load().Version }, "Sequence number of the active configuration within this process."),
 
 		promfunc.Counter("requests_total", x.Requests.Load, "HTTP requests, including the CONNECT request of each tunnel."),
 		promfunc.Gauge("requests_active", x.Active.Load, "HTTP requests in flight. A tunnel's CONNECT request is included until its response is sent."),
@@ -51,15 +51,15 @@ func (s *Server) figures() []promfunc.Figure {
 		promfunc.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load, "Requests not mirrored because the mirror cluster does not exist or the request is a protocol upgrade."),
 		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counter,
 			Help: "Requests that exceeded a limit of the built-in rate limit filter.",
-			Values: func(show promfunc.Show) {
+			Collect: func(emit promfunc.EmitFunc) {
 				for series, n := range out.rateLimits.Exceeded {
-					show(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
+					emit(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
 				}
 			}},
 		{Name: "failures_total", Labels: []string{"cause"}, Type: counter, Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in docs/guides/troubleshooting.md.",
-			Values: func(show promfunc.Show) {
+			Collect: func(emit promfunc.EmitFunc) {
 				for cause, n := range out.failures.Counts() { // all of them: a rate needs to see the first one come
-					show(float64(n), failures.Cause(cause).String()) //nolint:gosec // less than NumCauses
+					emit(float64(n), failures.Cause(cause).String()) //nolint:gosec // less than NumCauses
 				}
 			}},
 		promfunc.Counter("tcp_sessions_total", tcp.Sessions.Load, "TCP sessions started."),
@@ -70,66 +70,66 @@ func (s *Server) figures() []promfunc.Figure {
 		promfunc.Counter("hbone_connections_total", func() uint64 { accepted, _ := s.Connections(); return accepted }, "Downstream HBONE connections accepted."),
 		promfunc.Gauge("hbone_connections_active", func() int64 { _, open := s.Connections(); return open }, "Open downstream HBONE connections."),
 		promfunc.Counter("hbone_handshakes_failed_total", s.failedHandshakes, "Downstream connections that failed the TLS handshake."),
-		promfunc.Counter("hbone_connections_refused_total", t.Limit.Refused.Load, "Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
-		promfunc.Counter("hbone_newcomers_closed_total", t.Newcomers.Closed.Load, "Connections closed before their first tunnel because one client had too many such connections."),
-		promfunc.Counter("tunnels_ended_for_memory_total", t.Share.Ended.Load, "Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is not reading are reset first."),
-		promfunc.Counter("hbone_streams_overload_total", t.Overloaded.Load, "Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
-		promfunc.Gauge("hbone_streams_active", t.Streams, "Open HBONE tunnels."),
-		promfunc.Gauge("window_budget_bytes", s.h2.Budget.Limit, "Memory budget for receive windows and queued data."),
-		promfunc.Gauge("window_grown_bytes", s.h2.Budget.Grown, "Total growth of receive windows beyond their initial size."),
-		promfunc.Gauge("window_queued_bytes", func() int64 { return s.h2.Budget.Queued() + s.h2.Budget.Held() }, "Bytes received but not yet read."),
+		promfunc.Counter("hbone_connections_refused_total", t.ConnLimit.Rejected.Load, "Downstream connections rejected because globalDownstreamConnectionLimit was reached."),
+		promfunc.Counter("hbone_newcomers_closed_total", t.PendingConns.Evicted.Load, "Connections closed before their first tunnel because one client had too many such connections."),
+		promfunc.Counter("tunnels_ended_for_memory_total", t.FairShare.Evicted.Load, "Tunnels reset under memory pressure to admit clients that have fewer tunnels. Tunnels whose client is not reading are reset first."),
+		promfunc.Counter("hbone_streams_overload_total", t.ShedTunnels.Load, "Tunnels rejected because too much unread data is buffered in memory (response flag OM)."),
+		promfunc.Gauge("hbone_streams_active", t.ActiveStreams, "Open HBONE tunnels."),
+		promfunc.Gauge("window_budget_bytes", s.h2Options.Budget.Limit, "Memory budget for receive windows and queued data."),
+		promfunc.Gauge("window_grown_bytes", s.h2Options.Budget.Grown, "Total growth of receive windows beyond their initial size."),
+		promfunc.Gauge("window_queued_bytes", func() int64 { return s.h2Options.Budget.Queued() + s.h2Options.Budget.Held() }, "Bytes received but not yet read."),
 		promfunc.Gauge("upstream_hbone_connections_active", s.clusters.TunnelConns, "Open HBONE connections to endpoints."),
 
-		promfunc.Counter("access_log_dropped_total", out.files.Dropped, "Access log and proxy log lines dropped because the log's reader was too slow."),
-		promfunc.Counter("access_log_errors_total", out.files.WriteErrors, "Failed writes to access logs."),
-		promfunc.Counter("access_log_entries_sent_total", func() uint64 { return out.services.Counts().Sent }, "Access log entries sent to log services (gRPC ALS, OpenTelemetry)."),
-		promfunc.Counter("access_log_entries_dropped_total", func() uint64 { return out.services.Counts().Dropped }, "Access log entries dropped because the queue for a log service was full."),
-		promfunc.Counter("access_log_entries_failed_total", func() uint64 { return out.services.Counts().Failed }, "Access log entries that could not be delivered to a log service."),
-		promfunc.Counter("access_log_entries_rejected_total", func() uint64 { return out.services.Counts().Rejected },
+		promfunc.Counter("access_log_dropped_total", out.logFiles.Dropped, "Access log and proxy log lines dropped because the log's reader was too slow."),
+		promfunc.Counter("access_log_errors_total", out.logFiles.WriteErrors, "Failed writes to access logs."),
+		promfunc.Counter("access_log_entries_sent_total", func() uint64 { return out.logServices.Counts().Sent }, "Access log entries sent to log services (gRPC ALS, OpenTelemetry)."),
+		promfunc.Counter("access_log_entries_dropped_total", func() uint64 { return out.logServices.Counts().Dropped }, "Access log entries dropped because the queue for a log service was full."),
+		promfunc.Counter("access_log_entries_failed_total", func() uint64 { return out.logServices.Counts().Failed }, "Access log entries that could not be delivered to a log service."),
+		promfunc.Counter("access_log_entries_rejected_total", func() uint64 { return out.logServices.Counts().Rejected },
 			"Access log entries that a collector rejected although it accepted the rest of their batch."),
 		promfunc.Counter("spans_sent_total", func() uint64 { return out.tracing.Counts().Sent }, "Spans accepted by a collector."),
 		promfunc.Counter("spans_dropped_total", func() uint64 { return out.tracing.Counts().Dropped }, "Spans dropped because the queue was full."),
 		promfunc.Counter("spans_failed_total", func() uint64 { return out.tracing.Counts().Failed }, "Spans that could not be delivered to a collector."),
 
 		promfunc.Counter("xds_received_bytes_total", func() uint64 { return s.xds.Status().BytesReceived }, "Bytes of configuration received from istiod."),
-		promfunc.Gauge("xds_connected", func() float64 { return promfunc.Truth(s.xds.Status().Connected) }, "1 if the proxy is connected to istiod, otherwise 0."),
+		promfunc.Gauge("xds_connected", func() float64 { return promfunc.BoolValue(s.xds.Status().Connected) }, "1 if the proxy is connected to istiod, otherwise 0."),
 		promfunc.Counter("xds_connection_failures_total", func() uint64 { return s.xds.Status().Failures }, "Failed attempts to connect to istiod."),
-		{Name: "xds_last_update_timestamp_seconds", Labels: []string{"type"}, Type: gauge, Help: "Unix time of the last update from istiod, by resource type.", Values: func(show promfunc.Show) {
+		{Name: "xds_last_update_timestamp_seconds", Labels: []string{"type"}, Type: gauge, Help: "Unix time of the last update from istiod, by resource type.", Collect: func(emit promfunc.EmitFunc) {
 			for _, url := range s.xds.Types() {
 				if at := s.xds.Stats(url).LastUpdate; !at.IsZero() {
-					show(float64(at.UnixMilli())/1000, url[strings.LastIndexByte(url, '.')+1:])
+					emit(float64(at.UnixMilli())/1000, url[strings.LastIndexByte(url, '.')+1:])
 				}
 			}
 		}},
-		promfunc.Counter("connections_without_descriptor_total", s.descriptors.Refused.Load, "Downstream and upstream connections rejected because the process is close to its open file limit."),
-		{Name: "certificate_end_timestamp_seconds", Type: gauge, Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway through its lifetime.", Values: func(show promfunc.Show) {
+		promfunc.Counter("connections_without_descriptor_total", s.fdReserve.Rejected.Load, "Downstream and upstream connections rejected because the process is close to its open file limit."),
+		{Name: "certificate_end_timestamp_seconds", Type: gauge, Help: "Unix time at which the workload certificate expires. It is normally renewed about halfway through its lifetime.", Collect: func(emit promfunc.EmitFunc) {
 			if end, ok := s.secrets.Status(identity.WorkloadCertificate).Expiry(); ok {
-				show(float64(end.Unix()))
+				emit(float64(end.Unix()))
 			}
 		}},
-		promfunc.Gauge("goroutines", func() uint64 { return runtimeMetric("/sched/goroutines:goroutines") }, "Current number of goroutines."),
-		promfunc.Gauge("heap_bytes", func() uint64 { return runtimeMetric("/memory/classes/heap/objects:bytes") }, "Memory used by heap objects, including garbage that has not been collected yet."),
-		{Name: "memory_limit_bytes", Type: gauge, Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's memory limit.", Values: func(show promfunc.Show) {
-			if limit := runtimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 { // which stands for none
-				show(float64(limit))
+		promfunc.Gauge("goroutines", func() uint64 { return readRuntimeMetric("/sched/goroutines:goroutines") }, "Current number of goroutines."),
+		promfunc.Gauge("heap_bytes", func() uint64 { return readRuntimeMetric("/memory/classes/heap/objects:bytes") }, "Memory used by heap objects, including garbage that has not been collected yet."),
+		{Name: "memory_limit_bytes", Type: gauge, Help: "Soft memory limit of the garbage collector: GOMEMLIMIT, or a percentage of the container's memory limit.", Collect: func(emit promfunc.EmitFunc) {
+			if limit := readRuntimeMetric("/gc/gomemlimit:bytes"); limit < math.MaxInt64 { // which stands for none
+				emit(float64(limit))
 			}
 		}},
 
 		// By cluster these are among Envoy's statistics, if they are asked for.
-		promfunc.Gauge("upstream_requests_active", s.ofClusters(func(c *cluster.Stats) int64 { return c.RequestsActive.Load() }), "Requests and TCP sessions in flight to endpoints."),
-		promfunc.Gauge("upstream_requests_waiting", s.ofClusters(func(c *cluster.Stats) int64 { return c.PendingActive.Load() }),
+		promfunc.Gauge("upstream_requests_active", s.sumOverClusters(func(c *cluster.Stats) int64 { return c.RequestsActive.Load() }), "Requests and TCP sessions in flight to endpoints."),
+		promfunc.Gauge("upstream_requests_waiting", s.sumOverClusters(func(c *cluster.Stats) int64 { return c.PendingActive.Load() }),
 			"Requests waiting for an upstream connection because their cluster reached max_connections."),
-		promfunc.Gauge("upstream_connections_active", s.ofClusters(func(c *cluster.Stats) int64 { return c.ConnectionsActive.Load() }),
+		promfunc.Gauge("upstream_connections_active", s.sumOverClusters(func(c *cluster.Stats) int64 { return c.ConnectionsActive.Load() }),
 			"Open connections to endpoints, including those tunneled over HBONE."),
-		promfunc.Gauge("upstream_retries_active", s.ofClusters(func(c *cluster.Stats) int64 { return c.RetriesActive.Load() }), "Retries in flight."),
-		{Name: "endpoints", Labels: []string{"state"}, Values: s.endpointsByState, Type: gauge,
+		promfunc.Gauge("upstream_retries_active", s.sumOverClusters(func(c *cluster.Stats) int64 { return c.RetriesActive.Load() }), "Retries in flight."),
+		{Name: "endpoints", Labels: []string{"state"}, Collect: s.collectEndpointsByState, Type: gauge,
 			Help: "Endpoints of all clusters, by state: healthy, unhealthy (reported by istiod), ejected (by outlier detection) or silent (not accepting connections or not responding to requests)."},
 	}
 }
 
 const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 
-func (s *Server) ofClusters(stat func(*cluster.Stats) int64) func() int64 {
+func (s *Server) sumOverClusters(stat func(*cluster.Stats) int64) func() int64 {
 	return func() (n int64) {
 		for _, c := range s.clusters.All() {
 			n += stat(&c.Stats)
@@ -146,54 +146,54 @@ func (s *Server) failedHandshakes() (n uint64) {
 }
 
 // runtimeMetric is one that does not stop the world.
-func runtimeMetric(name string) uint64 {
+func readRuntimeMetric(name string) uint64 {
 	sample := []metrics.Sample{{Name: name}}
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()
 }
 
-func (s *Server) fieldsByClass(show promfunc.Show) {
+func (s *Server) collectFieldsByClass(emit promfunc.EmitFunc) {
 	for class, n := range s.Report().Counts {
-		show(float64(n), xdsfields.Class(class).String())
+		emit(float64(n), xdsfields.SupportClass(class).String())
 	}
 }
 
 func (s *Server) countProblems() map[problems.Kind]float64 {
 	count := map[problems.Kind]float64{}
-	for _, p := range s.problems.Now() {
+	for _, p := range s.problems.Current() {
 		count[p.Kind]++
 	}
 	return count
 }
 
-func (s *Server) problemsByKind(show promfunc.Show) {
+func (s *Server) collectProblemsByKind(emit promfunc.EmitFunc) {
 	count := s.countProblems()
-	for _, kind := range problems.Kinds { // all of them: an alert needs to see that there is none
-		show(count[kind], string(kind))
+	for _, kind := range problems.AllKinds { // all of them: an alert needs to see that there is none
+		emit(count[kind], string(kind))
 	}
 }
 
-func (s *Server) behind(show promfunc.Show) {
+func (s *Server) collectUnappliedCount(emit promfunc.EmitFunc) {
 	count := s.countProblems()
-	show(count[problems.Behind], string(problems.LastGood))
-	show(count[problems.Refused], string(problems.Nobody))
+	emit(count[problems.ConfigStale], string(problems.ServesLastGood))
+	emit(count[problems.ConfigFailsClosed], string(problems.ServesNone))
 }
 
 // maxBehind bounds the series of parts: one mistake can concern all services.
-const maxBehind = 100
+const maxUnappliedSeries = 100
 
-func (s *Server) behindFor(show promfunc.Show) {
-	shown := map[[2]string]bool{}
-	for _, p := range s.problems.Now() {
+func (s *Server) collectUnappliedAge(emit promfunc.EmitFunc) {
+	emitted := map[[2]string]bool{}
+	for _, p := range s.problems.Current() {
 		part := [2]string{p.Affects, string(p.Serves)}
-		if (p.Kind == problems.Behind || p.Kind == problems.Refused) && len(shown) < maxBehind && !shown[part] { // one part can have several mistakes
-			shown[part] = true
-			show(time.Since(p.Since).Seconds(), part[0], part[1])
+		if (p.Kind == problems.ConfigStale || p.Kind == problems.ConfigFailsClosed) && len(emitted) < maxUnappliedSeries && !emitted[part] { // one part can have several mistakes
+			emitted[part] = true
+			emit(time.Since(p.Since).Seconds(), part[0], part[1])
 		}
 	}
 }
 
-func (s *Server) endpointsByState(show promfunc.Show) {
+func (s *Server) collectEndpointsByState(emit promfunc.EmitFunc) {
 	count := map[string]int{"healthy": 0, "unhealthy": 0, "ejected": 0, "silent": 0}
 	for _, cl := range s.clusters.All() {
 		for _, h := range cl.Hosts() {
@@ -202,7 +202,7 @@ func (s *Server) endpointsByState(show promfunc.Show) {
 				count["ejected"]++
 			case h.Endpoint().Health == compiled.Unhealthy:
 				count["unhealthy"]++
-			case h.Silence() != cluster.Answering:
+			case h.Liveness() != cluster.Responsive:
 				count["silent"]++
 			default:
 				count["healthy"]++
@@ -210,6 +210,6 @@ func (s *Server) endpointsByState(show promfunc.Show) {
 		}
 	}
 	for state, n := range count {
-		show(float64(n), state)
+		emit(float64(n), state)
 	}
 }

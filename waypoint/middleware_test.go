@@ -14,26 +14,26 @@ import (
 )
 
 // counting is a ResponseWriter of a middleware's own, through which each piece of an answer has to pass.
-type counting struct {
+type countingWriter struct {
 	http.ResponseWriter
 	bytes *atomic.Int64
 }
 
-func (c counting) Write(p []byte) (int, error) {
+func (c countingWriter) Write(p []byte) (int, error) {
 	c.bytes.Add(int64(len(p)))
 	return c.ResponseWriter.Write(p)
 }
 
-func (c counting) Unwrap() http.ResponseWriter { return c.ResponseWriter }
+func (c countingWriter) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
 // A middleware's configuration changes while requests are inside it. They
 // continue for the drain time, or are reset if a policy denies them. Every call of
 // the middleware returns.
-func TestMiddlewareMeetsAPush(t *testing.T) {
+func TestMiddlewareUpdateDuringRequests(t *testing.T) {
 	for _, wraps := range []bool{false, true} {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
 			var inside, bytes atomic.Int64
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts, withPlugin)
+			m := newSampleMesh(t, withoutPolicy, withoutTimeouts, withPlugin)
 			m.extensions = append(m.extensions, extend.Middleware("gate", func(c struct{ Closed string }) func(http.Handler) http.Handler {
 				return func(next http.Handler) http.Handler {
 					return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -44,36 +44,36 @@ func TestMiddlewareMeetsAPush(t *testing.T) {
 							return
 						}
 						if wraps {
-							w = counting{w, &bytes}
+							w = countingWriter{w, &bytes}
 						}
 						next.ServeHTTP(w, r)
 					})
 				}
 			}))
-			m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
-			m.endpoints(httpCluster, podV1+":5000")
+			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+			m.setEndpoints(httpCluster, podV1+":5000")
 			m.pushPlugin("oci://gowaypoint.invalid/gate", `{}`)
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			c := m.client("sleep")
-			begin := func(path string) []open {
-				all := []open{c.websocket(t, path), stream(t, c.http(httpVIP), path), stream(t, c.http2(httpVIP), path)}
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			c := m.newClient("sleep")
+			begin := func(path string) []echoStream {
+				all := []echoStream{c.openWebSocket(t, path), openEchoStream(t, c.http1Client(httpVIP), path), openEchoStream(t, c.http2Client(httpVIP), path)}
 				for _, o := range all {
-					o.echoes(t)
+					o.wantEcho(t)
 				}
 				return all
 			}
-			refused, allowed := begin("/hello/refused"), begin("/hello/allowed")
+			deniedStreams, allowed := begin("/hello/refused"), begin("/hello/allowed")
 
-			m.push(t, func() { m.pushPlugin("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
-			m.push(t, func() { m.editMain(denyRequests(t, "/hello/refused")) })
-			for i, o := range refused {
-				if _, err := o.read.Read(make([]byte, 1)); err == nil || err == io.EOF {
+			m.pushAndWait(t, func() { m.pushPlugin("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
+			m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/refused")) })
+			for i, o := range deniedStreams {
+				if _, err := o.reader.Read(make([]byte, 1)); err == nil || err == io.EOF {
 					t.Errorf("request %d ends as if it were whole: %v", i, err)
 				}
 			}
 			before := bytes.Load()
 			for _, o := range allowed {
-				o.echoes(t)
+				o.wantEcho(t)
 			}
 			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) { // what follows a 101 is no body
 				t.Errorf("%d bytes have passed the middleware since the push", passed)
@@ -90,13 +90,13 @@ func TestMiddlewareMeetsAPush(t *testing.T) {
 
 // A custom build's own filter named "ratelimit" takes precedence over the built-in one.
 func TestCustomRateLimitFilterIsKept(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {
 		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
 	}))
 	m.pushPlugin("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	if status, _ := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", ""); status != 418 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello", ""); status != 418 {
 		t.Errorf("got status %d, want the custom filter's 418", status)
 	}
 }

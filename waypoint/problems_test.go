@@ -17,15 +17,15 @@ import (
 )
 
 // lasts waits until a problem is in the list, the metric and the log.
-func (m *mesh) lasts(t *testing.T, log *safeBuffer, kind problems.Kind, why string) {
+func (m *testMesh) waitForProblem(t *testing.T, log *syncBuffer, kind problems.Kind, reason string) {
 	t.Helper()
 	testutil.Eventually(t, string(kind), func() error {
-		all := m.server.Problems().Now()
-		i := slices.IndexFunc(all, func(p problems.Problem) bool { return p.Kind == kind && strings.Contains(p.Reason, why) })
+		all := m.server.Problems().Current()
+		i := slices.IndexFunc(all, func(p problems.Problem) bool { return p.Kind == kind && strings.Contains(p.Reason, reason) })
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
 			return fmt.Errorf("%+v", all)
 		}
-		if line := m.metric(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" || strings.HasSuffix(line, " 0") {
+		if line := m.metricLine(`waypoint_problems{problem="` + string(kind) + `"}`); line == "" || strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("metric %q", line)
 		}
 		if !strings.Contains(log.String(), "problem="+string(kind)+` why="`) {
@@ -37,18 +37,18 @@ func (m *mesh) lasts(t *testing.T, log *safeBuffer, kind problems.Kind, why stri
 
 // After a mix-up of CAs, the waypoint refuses its clients or they refuse the waypoint; and an istiod that has gone takes the way to mend it along. The log, the
 // metric and the pages say so, each in its direction.
-func TestTroubleOfTheWaypointItself(t *testing.T) {
-	t.Parallel()                                            // it waits
-	m, stranger := sampleMesh(t, withoutPolicy), newMesh(t) // each with a CA of its own
-	log := &safeBuffer{}
+func TestTLSAndIstiodProblemsAreReported(t *testing.T) {
+	t.Parallel()                                                   // it waits
+	m, stranger := newSampleMesh(t, withoutPolicy), newTestMesh(t) // each with a CA of its own
+	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	if all := m.server.Problems().Now(); len(all) > 0 {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	if all := m.server.Problems().Current(); len(all) > 0 {
 		t.Errorf("all is well, and there is %+v", all)
 	}
 
 	dial := func(cfg *tls.Config) {
-		if c, err := tls.Dial("tcp", *m.addr.Load(), cfg); err == nil {
+		if c, err := tls.Dial("tcp", *m.hboneAddr.Load(), cfg); err == nil {
 			_, _ = io.ReadAll(c) // the refusal comes after the handshake
 			_ = c.Close()
 		}
@@ -56,22 +56,22 @@ func TestTroubleOfTheWaypointItself(t *testing.T) {
 	theirs := stranger.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	theirs.InsecureSkipVerify = true
 	dial(theirs)
-	m.lasts(t, log, problems.Clients, "rejects the certificates of clients")
+	m.waitForProblem(t, log, problems.CertificateRejected, "rejects the certificates of clients")
 
 	ours := m.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	ours.InsecureSkipVerify, ours.RootCAs, ours.ServerName = false, x509.NewCertPool(), "waypoint"
 	dial(ours)
-	m.lasts(t, log, problems.Clients, "clients reject the waypoint's certificate")
+	m.waitForProblem(t, log, problems.CertificateRejected, "clients reject the waypoint's certificate")
 
 	m.ads.stop()
-	m.lasts(t, log, problems.Istiod, "istiod is unreachable")
+	m.waitForProblem(t, log, problems.IstiodUnreachable, "istiod is unreachable")
 }
 
 // A pod whose certificate does not come says so, and what the CA said.
-func TestNoCertificateYet(t *testing.T) {
+func TestMissingCertificateIsReported(t *testing.T) {
 	t.Parallel() // it waits
-	m := sampleMesh(t, withoutPolicy)
-	log := &safeBuffer{}
+	m := newSampleMesh(t, withoutPolicy)
+	log := &syncBuffer{}
 	m.logger = slog.New(slog.NewTextHandler(log, nil))
 	done := make(chan struct{})
 	m.beforeCertificate = func() { <-done }
@@ -81,7 +81,7 @@ func TestNoCertificateYet(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "over", func() error {
 		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
 			return errNotYet

@@ -30,17 +30,17 @@ import (
 const grpcCluster = "inbound-vip|6000|http|helloworld.default.svc.cluster.local"
 
 // grpcConn is a gRPC client connection over a tunnel.
-func (c *client) grpcConn(authority string) *grpc.ClientConn {
-	c.m.t.Helper()
+func (c *hboneClient) grpcConn(authority string) *grpc.ClientConn {
+	c.mesh.t.Helper()
 	cc, err := grpc.NewClient("passthrough:///"+authority, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.tunnel(authority) }))
-	testutil.NoError(c.m.t, err)
-	c.m.t.Cleanup(func() { _ = cc.Close() })
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.openTunnel(authority) }))
+	testutil.NoError(c.mesh.t, err)
+	c.mesh.t.Cleanup(func() { _ = cc.Close() })
 	return cc
 }
 
 // serveGRPC answers on any connection that it is given.
-func serveGRPC(t *testing.T) func(net.Conn) {
+func grpcInteropApp(t *testing.T) func(net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	s := grpc.NewServer()
@@ -60,11 +60,11 @@ func serveGRPC(t *testing.T) func(net.Conn) {
 
 // grpc's own interop cases, with its own client and server: unary, all kinds of streaming, metadata, status, cancellation.
 func TestGRPCInterop(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, serveGRPC(t))
-	m.endpoints(grpcCluster, podV1+":6000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	cc := m.client("sleep").grpcConn(grpcVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, grpcInteropApp(t))
+	m.setEndpoints(grpcCluster, podV1+":6000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	cc := m.newClient("sleep").grpcConn(grpcVIP)
 	tc := testgrpc.NewTestServiceClient(cc)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -87,15 +87,15 @@ func TestGRPCInterop(t *testing.T) {
 
 // A refused gRPC request is an HTTP 200 with grpc-status 7; nobody behind it is 14.
 func TestGRPCLocalReplies(t *testing.T) {
-	m := sampleMesh(t) // POST is refused
-	m.endpoints(grpcCluster, podV1+":6000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	tc := testgrpc.NewTestServiceClient(m.client("sleep").grpcConn(grpcVIP))
+	m := newSampleMesh(t) // POST is refused
+	m.setEndpoints(grpcCluster, podV1+":6000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	tc := testgrpc.NewTestServiceClient(m.newClient("sleep").grpcConn(grpcVIP))
 	_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), "RBAC: access denied") {
 		t.Errorf("denied: %v", err)
 	}
-	m.editMain(withoutPolicy)
+	m.editMainListener(withoutPolicy)
 	testutil.Eventually(t, "UNAVAILABLE", func() error {
 		_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{}) // nothing listens at the pod
 		if status.Code(err) != codes.Unavailable {
@@ -106,8 +106,8 @@ func TestGRPCLocalReplies(t *testing.T) {
 }
 
 // A WebSocket handshake passes, and then bytes both ways, until the client leaves.
-func TestUpgrade(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+func TestWebSocketUpgrade(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
 	left := make(chan struct{})
 	echo := func(c net.Conn) {
 		r := bufio.NewReader(c)
@@ -121,10 +121,10 @@ func TestUpgrade(t *testing.T) {
 		_ = c.Close()
 		close(left)
 	}
-	m.hbonePod(podV1, echo)
-	m.endpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+	m.startHBONEPod(podV1, echo)
+	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: k\r\n\r\n")
 	r := bufio.NewReader(conn)
@@ -155,10 +155,10 @@ func TestUpgrade(t *testing.T) {
 
 // A server that ends its side of a WebSocket, as it should be the first to do (RFC 6455, 7.1.1), still gets what the client has to say, and an
 // orderly end.
-func TestServerEndsAnUpgrade(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+func TestServerHalfClosesWebSocket(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
 	last := make(chan string, 1)
-	m.hbonePod(podV1, func(c net.Conn) {
+	m.startHBONEPod(podV1, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		if _, err := http.ReadRequest(r); err != nil {
 			last <- err.Error()
@@ -169,9 +169,9 @@ func TestServerEndsAnUpgrade(t *testing.T) {
 		b, err := io.ReadAll(r)
 		last <- fmt.Sprintf("%s %v", b, err)
 	})
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if b, err := io.ReadAll(conn); err != nil || !strings.HasSuffix(string(b), "\r\n\r\nclose") {
@@ -185,11 +185,11 @@ func TestServerEndsAnUpgrade(t *testing.T) {
 	}
 }
 
-func TestUnknownUpgradeIsRefused(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+func TestUnknownUpgradeIsRejected(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: irc\r\n\r\n")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
@@ -202,7 +202,7 @@ func TestUnknownUpgradeIsRefused(t *testing.T) {
 
 // A route that answers 204 by itself sends no body, whatever the configuration has for one.
 func TestDirectResponseWithoutBody(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
 			for _, r := range v.GetRoutes() {
 				r.Action = &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: http.StatusNoContent,
@@ -210,9 +210,9 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 			}
 		}
 	}))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
-	for name, c := range map[string]*http.Client{"HTTP/1.1": c.http(httpVIP), "HTTP/2": c.http2(httpVIP)} {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	for name, c := range map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)} {
 		resp, err := c.Get("http://helloworld:5000/hello")
 		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
@@ -225,10 +225,10 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 
 // Requests that are sent without waiting for answers are answered in order.
 func TestPipelining(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(httpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
 	testutil.NoError(t, err)
 	const n = 20
 	var all strings.Builder
@@ -253,25 +253,25 @@ func TestPipelining(t *testing.T) {
 
 // The upstream connection is used again, and tunnels to one pod share one HBONE connection.
 func TestUpstreamPooling(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	p := m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	p := m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
 	for range 50 {
-		if s, _ := do(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+		if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 			t.Fatal(s)
 		}
 	}
-	if p.tunnels.Load() != 1 || p.connections.Load() != 1 {
-		t.Errorf("%d tunnels on %d connections for 50 requests one after the other", p.tunnels.Load(), p.connections.Load())
+	if p.tunnelCount.Load() != 1 || p.connectionCount.Load() != 1 {
+		t.Errorf("%d tunnels on %d connections for 50 requests one after the other", p.tunnelCount.Load(), p.connectionCount.Load())
 	}
 	var failed atomic.Int64
 	done := make(chan struct{})
 	for range 60 {
 		go func() {
 			defer func() { done <- struct{}{} }()
-			if s, _ := do(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+			if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 				failed.Add(1)
 			}
 		}()
@@ -279,24 +279,24 @@ func TestUpstreamPooling(t *testing.T) {
 	for range 60 {
 		<-done
 	}
-	if failed.Load() > 0 || p.connections.Load() != 1 {
-		t.Errorf("%d failed, %d connections", failed.Load(), p.connections.Load())
+	if failed.Load() > 0 || p.connectionCount.Load() != 1 {
+		t.Errorf("%d failed, %d connections", failed.Load(), p.connectionCount.Load())
 	}
 }
 
 // An answer's head does not wait for the body, which may be long in coming: server-sent events, a watch.
-func TestHeadComesBeforeTheBody(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
+func TestResponseHeadersDoNotWaitForBody(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
 	release := make(chan struct{})
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusOK)
 		_ = http.NewResponseController(w).Flush() // the client sees what fails
 		<-release
 		fmt.Fprint(w, "an event")
 	})))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	resp, err := m.client("sleep").http(httpVIP).Get("http://helloworld:5000/hello") // it has a time limit
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	resp, err := m.newClient("sleep").http1Client(httpVIP).Get("http://helloworld:5000/hello") // it has a time limit
 	testutil.NoError(t, err)
 	close(release)
 	body, err := io.ReadAll(resp.Body)

@@ -14,14 +14,14 @@ func (s *Server) Ready() error {
 	if s.Draining() {
 		return errors.New("server is terminated: draining")
 	}
-	if err := s.certificate.EndsSoon(); err != nil {
+	if err := s.certMonitor.CheckExpiry(); err != nil {
 		return err
 	}
 	if s.wasReady.Load() {
 		return nil
 	}
 	cds, lds := s.xds.Stats(xdsclient.TypeCluster), s.xds.Stats(xdsclient.TypeListener)
-	p := s.inForce.Load()
+	p := s.activeConfig.Load()
 	// An answer is a NACK for one bad part; the others are in force all the same.
 	if cds.Accepted == 0 && len(p.Clusters) == 0 || lds.Accepted == 0 && len(p.Listeners) == 0 {
 		counts := fmt.Sprintf("cds updates: %d successful, %d rejected; lds updates: %d successful, %d rejected",
@@ -35,13 +35,13 @@ func (s *Server) Ready() error {
 		return errors.New("server is not live: no listener is active yet")
 	}
 	for _, l := range p.Listeners {
-		if l.Refused != nil {
-			return fmt.Errorf("server is not live: listener %q was rejected: %w", l.Name, l.Refused)
+		if l.ConfigErr != nil {
+			return fmt.Errorf("server is not live: listener %q was rejected: %w", l.Name, l.ConfigErr)
 		}
 		if l.TLS == nil {
 			continue
 		}
-		ctx, err := s.contexts.Server(l.TLS.Key, l.TLS.Context)
+		ctx, err := s.tlsContexts.Server(l.TLS.Key, l.TLS.Context)
 		if err != nil {
 			return fmt.Errorf("server is not live: listener %q: %w", l.Name, err)
 		}
@@ -49,10 +49,10 @@ func (s *Server) Ready() error {
 			return fmt.Errorf("server is not live: listener %q is waiting for its secrets: %w", l.Name, err)
 		}
 	}
-	if err := s.updates.BindError(); err != nil {
+	if err := s.updater.BindError(); err != nil {
 		return fmt.Errorf("server is not live: %w", err)
 	}
-	if !s.tunnels.IsOpen(p) {
+	if !s.tunnels.IsListening(p) {
 		return errors.New("server is not live: its ports are not open yet")
 	}
 	s.wasReady.Store(true)

@@ -35,30 +35,30 @@ const tcpServiceCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.l
 
 // checkFunc is an authorization service that calls the function and then allows
 // the request.
-type checkFunc func(ctx context.Context, r *authv3.AttributeContext_HttpRequest)
+type authzCheckFunc func(ctx context.Context, r *authv3.AttributeContext_HttpRequest)
 
-func (f checkFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.CheckResponse, error) {
+func (f authzCheckFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.CheckResponse, error) {
 	f(ctx, q.GetAttributes().GetRequest().GetHttp())
 	return &authv3.CheckResponse{Status: &status.Status{}}, nil
 }
 
 // serveAuthorizer runs an authorization service behind the cluster "authorizer".
-func (m *mesh) serveAuthorizer(check checkFunc) {
+func (m *testMesh) serveAuthorizer(check authzCheckFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
 	authv3.RegisterAuthorizationServer(server, check)
 	go func() { _ = server.Serve(l) }()
 	m.t.Cleanup(server.Stop)
-	m.route("10.244.0.77:9000", l.Addr().String())
+	m.mapAddress("10.244.0.77:9000", l.Addr().String())
 	m.ads.set("authorizer", &clusterv3.Cluster{
-		Name: "authorizer", LoadAssignment: mustCLA("authorizer", "10.244.0.77", 9000),
+		Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // The deprecated form is shorter.
 	})
 }
 
 // extAuthz returns a filter configuration that calls the cluster "authorizer".
-func extAuthz() *httpauthzv3.ExtAuthz {
+func extAuthzFilter() *httpauthzv3.ExtAuthz {
 	return &httpauthzv3.ExtAuthz{
 		TransportApiVersion: corev3.ApiVersion_V3,
 		Services: &httpauthzv3.ExtAuthz_GrpcService{GrpcService: &corev3.GrpcService{
@@ -73,8 +73,8 @@ func luaScript(source string) *luav3.Lua {
 }
 
 // unrelatedRoute adds a route that no request in these tests matches.
-func unrelatedRoute() func(*listenerv3.Listener) {
-	return editHTTP(routePart("/elsewhere", answersWith(http.StatusOK)))
+func withUnrelatedRoute() func(*listenerv3.Listener) {
+	return editHTTP(routeEdit("/elsewhere", directResponseRoute(http.StatusOK)))
 }
 
 // denyTCP denies all connections to the TCP port.
@@ -106,29 +106,29 @@ func TestSentRequestKeepsItsResponse(t *testing.T) {
 	redirect := &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{
 		ResponseCode: routev3.RedirectAction_PERMANENT_REDIRECT, HostRedirect: "other"}}}
 	for name, edit := range map[string]func(*listenerv3.Listener){
-		"a redirect":            editHTTP(routePart("/hello/order", redirect)),
+		"a redirect":            editHTTP(routeEdit("/hello/order", redirect)),
 		"a DENY policy":         denyRequests(t, "/hello/order"),
 		"no route":              editHTTP(func(h *hcmv3.HttpConnectionManager) { h.GetRouteConfig().VirtualHosts = nil }),
 		"no Service":            withoutService(t),
-		"an unsupported filter": editHTTP(filterPart(unknown("example.com.Filter"))),
+		"an unsupported filter": editHTTP(httpFilterEdit(emptyTypedStruct("example.com.Filter"))),
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+			m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 			arrived, release := make(chan struct{}), make(chan struct{})
-			m.hbonePod(podV2, httpApp(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			m.startHBONEPod(podV2, httpApp(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				close(arrived)
 				<-release
 				fmt.Fprint(w, "ordered")
 			})))
-			m.endpoints(httpCluster, podV2+":5000")
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+			m.setEndpoints(httpCluster, podV2+":5000")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 			go func() {
 				defer close(release)
 				<-arrived
-				m.push(t, func() { m.editMain(edit) })
+				m.pushAndWait(t, func() { m.editMainListener(edit) })
 				m.server.Recheck()
 			}()
-			status, body := do(t, m.client("sleep").http(httpVIP), "POST", "http://helloworld/hello/order", "one piano")
+			status, body := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST", "http://helloworld/hello/order", "one piano")
 			if status != 200 || body != "ordered" {
 				t.Errorf("got %d %q, want the upstream's response", status, body)
 			}
@@ -142,21 +142,21 @@ func TestPushDuringAuthorization(t *testing.T) {
 		edit func(*listenerv3.Listener)
 		want int
 	}{
-		"an unrelated route": {unrelatedRoute(), 200},
+		"an unrelated route": {withUnrelatedRoute(), 200},
 		"a DENY policy":      {denyRequests(t, "/hello/pay"), 403},
 	} {
 		t.Run(name, func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(filterPart(extAuthz())))
-			m.hbonePod(podV1, httpApp(hello("v1")))
-			m.endpoints(httpCluster, podV1+":5000")
+			m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(httpFilterEdit(extAuthzFilter())))
+			m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+			m.setEndpoints(httpCluster, podV1+":5000")
 			var calls atomic.Int64
 			m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {
 				if calls.Add(1) == 1 {
-					m.push(t, func() { m.editMain(c.edit) })
+					m.pushAndWait(t, func() { m.editMainListener(c.edit) })
 				}
 			})
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			status, _ := do(t, m.client("sleep").http(httpVIP), "POST", "http://helloworld/hello/pay", "signed")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "POST", "http://helloworld/hello/pay", "signed")
 			if status != c.want || calls.Load() != 1 {
 				t.Errorf("got %d after %d calls to the service, want %d after 1", status, calls.Load(), c.want)
 			}
@@ -171,36 +171,36 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 	if testing.Short() {
 		streams = 200
 	}
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(filterPart(extAuthz())))
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
-	m.hbonePod(podV2, greeter)
-	m.endpoints(httpCluster, podV1+":5000")
-	m.endpoints(tcpServiceCluster, podV2+":9000")
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(httpFilterEdit(extAuthzFilter())))
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+	m.startHBONEPod(podV2, serveGreeter)
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.setEndpoints(tcpServiceCluster, podV2+":9000")
 	var calls atomic.Int64
 	m.serveAuthorizer(func(ctx context.Context, _ *authv3.AttributeContext_HttpRequest) {
 		if calls.Add(1) > int64(streams) {
 			<-ctx.Done()
 		}
 	})
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	var c *client
-	sockets := make([]open, streams)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	var c *hboneClient
+	sockets := make([]echoStream, streams)
 	for i := range sockets {
 		if i%90 == 0 {
-			c = m.client("sleep")
+			c = m.newClient("sleep")
 		}
-		sockets[i] = c.websocket(t, fmt.Sprint("/hello/", i))
+		sockets[i] = c.openWebSocket(t, fmt.Sprint("/hello/", i))
 	}
-	_, session, _ := greeted(t, m.client("sleep"), tcpVIP)
+	_, session, _ := readGreeting(t, m.newClient("sleep"), tcpVIP)
 
-	m.push(t, func() { m.editMain(unrelatedRoute()) })
+	m.pushAndWait(t, func() { m.editMainListener(withUnrelatedRoute()) })
 	start := time.Now()
-	m.editMain(denyTCP(t), denyRequests(t, "/hello/0"))
+	m.editMainListener(denyTCP(t), denyRequests(t, "/hello/0"))
 	wantReset(t, session)
-	wantReset(t, sockets[0].read)
+	wantReset(t, sockets[0].reader)
 	t.Logf("with %d open streams, the denied session and WebSocket were reset after %v", streams, time.Since(start))
 	for _, o := range sockets[1:] {
-		o.echoes(t)
+		o.wantEcho(t)
 	}
 	if n := calls.Load(); n != int64(streams) {
 		t.Errorf("the service was called %d times for %d requests", n, streams)
@@ -212,27 +212,27 @@ func TestDenyIsNotDelayedByHungService(t *testing.T) {
 func TestPerRouteGuardChange(t *testing.T) {
 	disable := func(path string) func(*listenerv3.Listener) {
 		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
-			r := routes(h)[len(routes(h))-1]
-			r.Match = prefix(path)
-			r.TypedPerFilterConfig = perFilter("ExtAuthz", &httpauthzv3.ExtAuthzPerRoute{
+			r := firstHostRoutes(h)[len(firstHostRoutes(h))-1]
+			r.Match = prefixMatch(path)
+			r.TypedPerFilterConfig = perFilterConfig("ExtAuthz", &httpauthzv3.ExtAuthzPerRoute{
 				Override: &httpauthzv3.ExtAuthzPerRoute_Disabled{Disabled: true}})
 		})
 	}
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(filterPart(extAuthz())), disable("/"))
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(httpFilterEdit(extAuthzFilter())), disable("/"))
 	m.drainTime = time.Nanosecond
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
-	m.endpoints(httpCluster, podV1+":5000")
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpCluster, podV1+":5000")
 	m.serveAuthorizer(func(context.Context, *authv3.AttributeContext_HttpRequest) {})
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
-	socket, sentinel := c.websocket(t, "/hello/socket"), c.websocket(t, "/hello/sentinel")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	socket, sentinel := c.openWebSocket(t, "/hello/socket"), c.openWebSocket(t, "/hello/sentinel")
 
-	m.push(t, func() { m.editMain(unrelatedRoute(), denyRequests(t, "/hello/sentinel")) })
-	wantReset(t, sentinel.read)
+	m.pushAndWait(t, func() { m.editMainListener(withUnrelatedRoute(), denyRequests(t, "/hello/sentinel")) })
+	wantReset(t, sentinel.reader)
 	m.server.Recheck()
-	socket.echoes(t)
-	m.push(t, func() { m.editMain(disable("/public")) })
-	wantReset(t, socket.read)
+	socket.wantEcho(t)
+	m.pushAndWait(t, func() { m.editMainListener(disable("/public")) })
+	wantReset(t, socket.reader)
 }
 
 // A policy inside an ExtensionWithMatcher cannot be evaluated again. It counts as
@@ -252,21 +252,21 @@ func TestMatcherChangeDrains(t *testing.T) {
 			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
 				return f.GetName() == "ExtensionWithMatcher"
 			})
-			filterPart(&wrapper)(h)
+			httpFilterEdit(&wrapper)(h)
 		})
 	}
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts, skipping("/"))
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, skipping("/"))
 	m.drainTime = time.Nanosecond
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	socket := m.client("sleep").websocket(t, "/hello/socket")
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	socket := m.newClient("sleep").openWebSocket(t, "/hello/socket")
 
-	m.push(t, func() { m.editMain(unrelatedRoute()) })
+	m.pushAndWait(t, func() { m.editMainListener(withUnrelatedRoute()) })
 	m.server.Recheck()
-	socket.echoes(t)
-	m.push(t, func() { m.editMain(skipping("/public")) })
-	wantReset(t, socket.read)
+	socket.wantEcho(t)
+	m.pushAndWait(t, func() { m.editMainListener(skipping("/public")) })
+	wantReset(t, socket.reader)
 }
 
 // A guard for CONNECT requests cannot run for a tunnel that is already open. As
@@ -274,17 +274,17 @@ func TestMatcherChangeDrains(t *testing.T) {
 func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 	for _, drainTime := range []time.Duration{time.Hour, time.Nanosecond} {
 		t.Run(drainTime.String(), func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy)
+			m := newSampleMesh(t, withoutPolicy)
 			m.drainTime = drainTime
-			m.hbonePod(podV1, httpApp(hello("v1")))
-			m.endpoints(httpCluster, podV1+":5000")
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			tunnel, err := m.client("sleep").tunnel(httpVIP)
+			m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+			m.setEndpoints(httpCluster, podV1+":5000")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			tunnel, err := m.newClient("sleep").openTunnel(httpVIP)
 			testutil.NoError(t, err)
-			guard := setup{{http: filterPart(luaScript(`function envoy_on_request(h) end`))}}
-			m.push(t, func() {
+			guard := featureList{{editHCM: httpFilterEdit(luaScript(`function envoy_on_request(h) end`))}}
+			m.pushAndWait(t, func() {
 				m.editListener("connect_terminate", func(l *listenerv3.Listener) {
-					l.FilterChains[0] = guard.http(t, l.FilterChains[0], false)
+					l.FilterChains[0] = guard.buildHTTPChain(t, l.FilterChains[0], false)
 				})
 			})
 			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
@@ -297,14 +297,14 @@ func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 }
 
 func TestRejectedClientIsDrained(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	m.drainTime = 100 * time.Millisecond
-	m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	accepted, rejected := m.client("sleep"), m.client("other")
-	kept, drained := accepted.websocket(t, "/hello/socket"), rejected.websocket(t, "/hello/socket")
-	m.push(t, func() {
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	accepted, rejected := m.newClient("sleep"), m.newClient("other")
+	kept, drained := accepted.openWebSocket(t, "/hello/socket"), rejected.openWebSocket(t, "/hello/socket")
+	m.pushAndWait(t, func() {
 		m.editListener("connect_terminate", func(l *listenerv3.Listener) {
 			config := l.GetFilterChains()[0].GetTransportSocket().GetTypedConfig()
 			var tls tlsv3.DownstreamTlsContext
@@ -314,10 +314,10 @@ func TestRejectedClientIsDrained(t *testing.T) {
 			testutil.NoError(t, config.MarshalFrom(&tls))
 		})
 	})
-	wantReset(t, drained.read)
-	if _, err := rejected.tunnel(httpVIP); err == nil {
+	wantReset(t, drained.reader)
+	if _, err := rejected.openTunnel(httpVIP); err == nil {
 		t.Error("the rejected client opened another tunnel")
 	}
-	kept.echoes(t)
-	accepted.websocket(t, "/hello/socket").echoes(t)
+	kept.wantEcho(t)
+	accepted.openWebSocket(t, "/hello/socket").wantEcho(t)
 }

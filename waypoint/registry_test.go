@@ -14,13 +14,13 @@ import (
 )
 
 // A Telemetry resource may label metrics with what the node says of itself.
-func TestLabelsOfMetricsKnowTheNode(t *testing.T) {
+func TestMetricLabelsUseNodeAttributes(t *testing.T) {
 	r := waypoint.NewRegistry(&corev3.Node{Id: "waypoint~1"}, metrics.MeshOptions{}, nil)
-	chain, unhonoured := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
+	chain, unsupportedFields := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
 		{Name: "requests_total", Dimensions: map[string]string{"node": "node.id"}},
 	}})
-	if len(unhonoured) > 0 {
-		t.Fatal(unhonoured)
+	if len(unsupportedFields) > 0 {
+		t.Fatal(unsupportedFields)
 	}
 	chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), Protocol: telemetry.HTTP11, ResponseCode: 200})
 	var got strings.Builder

@@ -18,7 +18,7 @@ import (
 )
 
 // queuedFrom returns the unread bytes in all sockets whose peer has the port.
-func queuedFrom(t *testing.T, port int) (total int64) {
+func unreadBytesFromPort(t *testing.T, port int) (total int64) {
 	table, err := os.ReadFile("/proc/net/tcp")
 	testutil.NoError(t, err)
 	for line := range strings.Lines(string(table)) {
@@ -36,7 +36,7 @@ func queuedFrom(t *testing.T, port int) (total int64) {
 // The data that the kernel holds for them counts against the pod's memory limit.
 func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	const downloads, budget = 60, 16 << 20
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	m.windowBudget = budget
 	// Use the segment size of Ethernet instead of loopback's 64 KiB.
 	ethernet := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
@@ -57,12 +57,12 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	})}
 	go func() { _ = server.Serve(l) }()
 	t.Cleanup(func() { _ = server.Close() })
-	m.route("10.244.0.50:5000", l.Addr().String())
-	m.ads.set(httpCluster, mustCLA(httpCluster, "10.244.0.50", 5000))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.mapAddress("10.244.0.50:5000", l.Addr().String())
+	m.ads.set(httpCluster, newLoadAssignment(httpCluster, "10.244.0.50", 5000))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	var clients sync.WaitGroup
 	for range downloads {
-		tunnel, err := m.client("sleep").tunnel(httpVIP)
+		tunnel, err := m.newClient("sleep").openTunnel(httpVIP)
 		testutil.NoError(t, err)
 		testutil.NoError(t, tunnel.SetDeadline(time.Now().Add(time.Minute)))
 		clients.Go(func() {
@@ -79,7 +79,7 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 		<-stalled
 	}
 	// A socket that was just shrunk can still hold its initial 64 KiB window.
-	queued, most := queuedFrom(t, l.Addr().(*net.TCPAddr).Port), int64(budget/2+downloads*64<<10)
+	queued, most := unreadBytesFromPort(t, l.Addr().(*net.TCPAddr).Port), int64(budget/2+downloads*64<<10)
 	if t.Logf("%d KiB are queued", queued>>10); queued == 0 || queued > most {
 		t.Errorf("%d bytes are queued in the kernel, want between 1 and %d", queued, most)
 	}

@@ -29,7 +29,7 @@ import (
 )
 
 // workload is a WDS workload with one address, on the wire.
-func workload(uid, name, ns, sa, canonical, revision string, ip ...byte) []byte {
+func encodeWorkload(uid, name, ns, sa, canonical, revision string, ip ...byte) []byte {
 	var b []byte
 	str := func(num protowire.Number, s string) {
 		b = protowire.AppendString(protowire.AppendTag(b, num, protowire.BytesType), s)
@@ -46,7 +46,7 @@ func workload(uid, name, ns, sa, canonical, revision string, ip ...byte) []byte 
 	return b
 }
 
-const typeWorkload = "type.googleapis.com/istio.workload.Workload"
+const workloadTypeURL = "type.googleapis.com/istio.workload.Workload"
 
 // One request is told of three times, with the same values: metric, access log line and span.
 func TestMetricLogAndSpanAgree(t *testing.T) {
@@ -63,7 +63,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		w.WriteHeader(http.StatusAccepted)
 	})
 	logFile := filepath.Join(t.TempDir(), "access.log")
-	m := sampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
 			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true, CollectorHostname: "zipkin.test:9411"})
 		testutil.NoError(t, err)
@@ -71,23 +71,23 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 		h.Tracing.RandomSampling = &typev3.Percent{Value: 100}
 		file, err := anypb.New(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 			LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
-				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: istioFormat}}}}}})
+				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: istioAccessLogFormat}}}}}})
 		testutil.NoError(t, err)
 		h.AccessLog = []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}}
 	}))
 	m.ads.set("zipkin", &clusterv3.Cluster{Name: "zipkin", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
-		LoadAssignment: mustCLA("zipkin", "10.9.9.9", 9411)})
-	m.plainPod("10.9.9.9:9411", collector)
-	m.ads.setRaw("c//Pod/default/sleep", typeWorkload, workload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
-	m.ads.setRaw("c//Pod/default/hw", typeWorkload, workload("c//Pod/default/hw", "helloworld-v1", "default", "helloworld", "helloworld", "v1", 10, 244, 0, 2))
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
-	if s, _ := do(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
+		LoadAssignment: newLoadAssignment("zipkin", "10.9.9.9", 9411)})
+	m.startPlainPod("10.9.9.9:9411", collector)
+	m.ads.setRaw("c//Pod/default/sleep", workloadTypeURL, encodeWorkload("c//Pod/default/sleep", "sleep", "default", "sleep", "sleep", "latest", 127, 0, 0, 1))
+	m.ads.setRaw("c//Pod/default/hw", workloadTypeURL, encodeWorkload("c//Pod/default/hw", "helloworld-v1", "default", "helloworld", "helloworld", "v1", 10, 244, 0, 2))
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
+	if s, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello?q=1", ""); s != 200 {
 		t.Fatal(s)
 	}
-	if s, _ := do(t, c, "POST", "http://helloworld:5000/hello", "abc"); s != 403 {
+	if s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", "abc"); s != 403 {
 		t.Fatal(s)
 	}
 
@@ -192,7 +192,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 }
 
 // istioFormat is the default text format of Istio's access log.
-const istioFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" %RESPONSE_CODE% %RESPONSE_FLAGS% " +
+const istioAccessLogFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?:PATH)% %PROTOCOL%\" %RESPONSE_CODE% %RESPONSE_FLAGS% " +
 	"%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% \"%UPSTREAM_TRANSPORT_FAILURE_REASON%\" %BYTES_RECEIVED% %BYTES_SENT% " +
 	"%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% \"%REQ(X-FORWARDED-FOR)%\" \"%REQ(USER-AGENT)%\" \"%REQ(X-REQUEST-ID)%\" " +
 	"\"%REQ(:AUTHORITY)%\" \"%UPSTREAM_HOST%\" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% " +
@@ -200,11 +200,11 @@ const istioFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PATH?
 
 // TCP sessions are counted, with the bytes that went each way.
 func TestTCPMetrics(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
-	m.endpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(tcpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) { _, _ = io.Copy(c, c); _ = c.Close() })
+	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(tcpVIP)
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "twelve bytes")
 	testutil.NoError(t, err)

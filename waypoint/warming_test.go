@@ -29,23 +29,23 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 	}))
 	defer modules.Close()
 	defer close(release)
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.hbonePod(podV2, greeter)
-	m.endpoints(httpCluster, podV1+":5000")
-	m.endpoints(tcpServiceCluster, podV2+":9000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	_, session, _ := greeted(t, m.client("sleep"), tcpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.startHBONEPod(podV2, serveGreeter)
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.setEndpoints(tcpServiceCluster, podV2+":9000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	_, session, _ := readGreeting(t, m.newClient("sleep"), tcpVIP)
 
 	m.pushPlugin(modules.URL, "one")
-	m.editMain(withPlugin)
+	m.editMainListener(withPlugin)
 	<-requested
-	m.editMain(denyTCP(t))
+	m.editMainListener(denyTCP(t))
 	wantReset(t, session)
-	if len(m.server.Program().Warming) != 1 {
+	if len(m.server.CompiledConfig().WarmingChains) != 1 {
 		t.Error("the policy took effect only after the wait for the module")
 	}
-	if status, _ := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", ""); status != 200 {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello", ""); status != 200 {
 		t.Errorf("the warming Service returned %d, want 200", status)
 	}
 }
@@ -53,18 +53,18 @@ func TestModuleDelaysOnlyItsService(t *testing.T) {
 // A new cluster does not delay the push. Requests for it wait for its endpoints,
 // and do not use those of a deleted cluster with the same name.
 func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.hbonePod(podV2, httpApp(hello("v2")))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.startHBONEPod(podV2, httpApp(helloHandler("v2")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	m.ads.mu.Lock()
-	cluster := m.ads.res[xdsclient.TypeCluster][httpCluster]
+	cluster := m.ads.resources[xdsclient.TypeCluster][httpCluster]
 	m.ads.mu.Unlock()
-	m.push(t, func() { m.ads.remove(xdsclient.TypeCluster, httpCluster) })
-	m.ads.silence(httpCluster)
-	m.push(t, func() { m.ads.setRaw(httpCluster, cluster.GetTypeUrl(), cluster.GetValue()) })
-	if c := m.server.Program().Clusters[httpCluster]; c == nil || c.Warm {
+	m.pushAndWait(t, func() { m.ads.remove(xdsclient.TypeCluster, httpCluster) })
+	m.ads.withhold(httpCluster)
+	m.pushAndWait(t, func() { m.ads.setRaw(httpCluster, cluster.GetTypeUrl(), cluster.GetValue()) })
+	if c := m.server.CompiledConfig().Clusters[httpCluster]; c == nil || c.Warm {
 		t.Fatalf("the cluster is %+v, want it active and warming", c)
 	}
 
@@ -75,11 +75,11 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 			}
 			return nil
 		})
-		m.endpoints(httpCluster, podV2+":5000")
-		m.ads.silence("")
-		m.endpoints(httpCluster, podV2+":5000")
+		m.setEndpoints(httpCluster, podV2+":5000")
+		m.ads.withhold("")
+		m.setEndpoints(httpCluster, podV2+":5000")
 	}()
-	status, body := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", "")
+	status, body := doRequest(t, m.newClient("sleep").http1Client(httpVIP), "GET", "http://helloworld/hello", "")
 	if status != 200 || !strings.Contains(body, "v2") {
 		t.Errorf("got %d %q, want a response from the new endpoint", status, body)
 	}
@@ -95,28 +95,28 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 				TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
 			}}}}, h.HttpFilters...)
 	})
-	m := sampleMesh(t, withoutPolicy, withScript)
+	m := newSampleMesh(t, withoutPolicy, withScript)
 	respond := func(status string) {
 		script := luaScript(`function envoy_on_request(h) h:respond({[":status"] = "` + status + `"}, "") end`)
-		m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: packed(script)})
+		m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: mustPackAny(script)})
 	}
 	respond("403")
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	h := m.client("sleep").http(httpVIP)
-	get := func() int { status, _ := do(t, h, "GET", "http://helloworld/hello", ""); return status }
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	h := m.newClient("sleep").http1Client(httpVIP)
+	get := func() int { status, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); return status }
 
-	m.push(t, func() {
-		m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) { h.HttpFilters = h.HttpFilters[1:] }))
+	m.pushAndWait(t, func() {
+		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) { h.HttpFilters = h.HttpFilters[1:] }))
 	})
-	m.ads.silence("ext")
-	m.push(t, func() { m.editMain(withScript) })
+	m.ads.withhold("ext")
+	m.pushAndWait(t, func() { m.editMainListener(withScript) })
 	if status := get(); status != 200 {
 		t.Errorf("got %d before the new script arrived, want 200", status)
 	}
 	respond("418")
-	m.ads.silence("")
+	m.ads.withhold("")
 	respond("418")
 	testutil.Eventually(t, "the new script", func() error {
 		if get() != 418 {

@@ -33,7 +33,7 @@ func withPlugin(l *listenerv3.Listener) {
 }
 
 // pushPlugin configures the plugin that withPlugin has a place for.
-func (m *mesh) pushPlugin(url, greeting string) {
+func (m *testMesh) pushPlugin(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
 	testutil.NoError(m.t, err)
@@ -46,26 +46,26 @@ func (m *mesh) pushPlugin(url, greeting string) {
 
 // A registry that is down does not keep a new pod from serving its other Services.
 // After 30 seconds, the kubelet would restart the pod.
-func TestStartWithoutTheRegistry(t *testing.T) {
+func TestStartWithUnavailableRegistry(t *testing.T) {
 	t.Parallel() // It waits for the retries.
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer modules.Close()
-	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	m.pushPlugin(modules.URL, "")
 	began := time.Now()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	if took := time.Since(began); took > 25*time.Second {
 		t.Errorf("ready after %s", took)
 	}
-	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
+	if status, _ := doRequest(t, m.newClient("sleep").http1Client(httpVIP), http.MethodGet, "http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
 		t.Errorf("got status %d without the plugin, want 500", status)
 	}
 }
 
 // A plugin holds from the push on that brings it, on open connections too. While its next version is being fetched the last one serves, and nothing is refused.
-func TestPluginIsPushed(t *testing.T) {
+func TestPluginUpdateWithoutDowntime(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
 	fetched := make(chan struct{})
@@ -76,12 +76,12 @@ func TestPluginIsPushed(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer modules.Close()
-	m := sampleMesh(t, withoutPolicy, withPlugin)
-	m.hbonePod(podV1, httpApp(hello("v1")))
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
 	m.pushPlugin(modules.URL+"/first", "one")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	client := m.client("sleep").http(httpVIP)
-	ask := func() string {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
+	fetchGreeting := func() string {
 		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("X-Do", "greet response greeting")
@@ -93,19 +93,19 @@ func TestPluginIsPushed(t *testing.T) {
 		}
 		return resp.Header.Get("X-Greeting")
 	}
-	if got := ask(); got != "one" {
+	if got := fetchGreeting(); got != "one" {
 		t.Fatalf("greeting %q", got)
 	}
 	m.pushPlugin(modules.URL+"/next", "two")
 	for range 20 {
-		if got := ask(); got != "one" {
+		if got := fetchGreeting(); got != "one" {
 			t.Fatalf("greeting %q before its module is there", got)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
 	close(fetched)
 	testutil.Eventually(t, "the next version", func() error {
-		if ask() != "two" {
+		if fetchGreeting() != "two" {
 			return errNotYet
 		}
 		return nil
@@ -113,7 +113,7 @@ func TestPluginIsPushed(t *testing.T) {
 }
 
 // A plugin is added to a service that is being served, and its module takes longer than istiod may for anything. Nobody is refused meanwhile.
-func TestNewPluginTakesItsTime(t *testing.T) {
+func TestSlowPluginDownloadKeepsServing(t *testing.T) {
 	t.Parallel() // it waits
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	testutil.NoError(t, err)
@@ -122,12 +122,12 @@ func TestNewPluginTakesItsTime(t *testing.T) {
 		_, _ = w.Write(module)
 	}))
 	defer modules.Close()
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	client := m.client("sleep").http(httpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
 	m.pushPlugin(modules.URL, "one")
-	m.editMain(withPlugin)
+	m.editMainListener(withPlugin)
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
 		testutil.NoError(t, err)
@@ -146,13 +146,13 @@ func TestNewPluginTakesItsTime(t *testing.T) {
 }
 
 // The pull secret of a Wasm plugin's image comes with the plugin. What is kept of the configuration, and shown on the admin port, has only a name for it.
-func TestPullSecretIsNotKept(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, withPlugin)
+func TestPullSecretIsRedacted(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withPlugin)
 	plugin, err := anypb.New(&wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN, Vm: &wasmv3.PluginConfig_VmConfig{
 		VmConfig: &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{KeyValues: map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame"}}}}}})
 	testutil.NoError(t, err)
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	testutil.Eventually(t, "the plugin", func() error {
 		r, ok := m.server.XDS().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {

@@ -28,38 +28,38 @@ import (
 
 // The addresses of the samples: one service with four ports, a pod behind HBONE and a plain one.
 const (
-	vip     = "10.96.244.186"
-	httpVIP = vip + ":5000"
-	grpcVIP = vip + ":6000"
-	autoVIP = vip + ":7000"
-	tcpVIP  = vip + ":9000"
-	podV1   = "10.244.0.2"
-	podV2   = "10.244.0.3"
+	vip        = "10.96.244.186"
+	httpVIP    = vip + ":5000"
+	grpcVIP    = vip + ":6000"
+	sniffedVIP = vip + ":7000"
+	tcpVIP     = vip + ":9000"
+	podV1      = "10.244.0.2"
+	podV2      = "10.244.0.3"
 )
 
 // sampleMesh runs a waypoint on what a real istiod sent: a GET-only policy, an HTTPRoute for /hello.
-func sampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *mesh {
-	m := newMesh(t)
+func newSampleMesh(t *testing.T, edit ...func(*listenerv3.Listener)) *testMesh {
+	m := newTestMesh(t)
 	for _, f := range []string{"cds", "eds", "lds"} {
-		m.ads.load("config/testdata/" + f + ".json")
+		m.ads.loadFile("config/testdata/" + f + ".json")
 	}
 	if len(edit) > 0 {
-		m.editMain(edit...)
+		m.editMainListener(edit...)
 	}
 	return m
 }
 
 // editMain changes listener main_internal.
-func (m *mesh) editMain(edit ...func(*listenerv3.Listener)) {
+func (m *testMesh) editMainListener(edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.editListener("main_internal", edit...)
 }
 
-func (m *mesh) editListener(name string, edit ...func(*listenerv3.Listener)) {
+func (m *testMesh) editListener(name string, edit ...func(*listenerv3.Listener)) {
 	m.t.Helper()
 	m.ads.mu.Lock()
 	var l listenerv3.Listener
-	err := m.ads.res[xdsclient.TypeListener][name].UnmarshalTo(&l)
+	err := m.ads.resources[xdsclient.TypeListener][name].UnmarshalTo(&l)
 	m.ads.mu.Unlock()
 	testutil.NoError(m.t, err)
 	for _, e := range edit {
@@ -117,7 +117,7 @@ func withoutPolicy(l *listenerv3.Listener) {
 	}
 }
 
-func hello(version string) http.Handler {
+func helloHandler(version string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for _, h := range []string{"X-Request-Id", "X-Forwarded-Proto", "X-Forwarded-For", "X-Forwarded-Client-Cert", "X-Envoy-Original-Path"} {
 			w.Header().Set("Seen-"+h, r.Header.Get(h))
@@ -126,20 +126,20 @@ func hello(version string) http.Handler {
 	})
 }
 
-func (m *mesh) helloPods() {
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.plainPod(podV2+":5000", hello("v2"))
+func (m *testMesh) startHelloPods() {
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.startPlainPod(podV2+":5000", helloHandler("v2"))
 }
 
 // The main job: GET passes to both versions, over HBONE and over plain TCP, everything else is refused with Envoy's words.
 func TestGetOnlyPolicy(t *testing.T) {
-	m := sampleMesh(t)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
 	seen := map[string]bool{}
 	for range 40 {
-		status, body := do(t, c, "GET", "http://helloworld:5000/hello", "")
+		status, body := doRequest(t, c, "GET", "http://helloworld:5000/hello", "")
 		if status != 200 || !strings.HasPrefix(body, "Hello version: v") {
 			t.Fatalf("GET: %d %q", status, body)
 		}
@@ -149,7 +149,7 @@ func TestGetOnlyPolicy(t *testing.T) {
 		t.Errorf("both versions answer: %v", seen)
 	}
 	for _, method := range []string{"POST", "PUT", "DELETE", "PATCH", "OPTIONS"} {
-		if status, body := do(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 || body != "RBAC: access denied" {
+		if status, body := doRequest(t, c, method, "http://helloworld:5000/hello", "x"); status != 403 || body != "RBAC: access denied" {
 			t.Errorf("%s: %d %q", method, status, body)
 		}
 	}
@@ -159,19 +159,19 @@ func TestGetOnlyPolicy(t *testing.T) {
 	if resp.StatusCode != http.StatusForbidden {
 		t.Errorf("HEAD: %d", resp.StatusCode)
 	}
-	if status, _ := do(t, c, "GET", "http://helloworld:5000/nowhere", ""); status != 404 {
+	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/nowhere", ""); status != 404 {
 		t.Errorf("no route: %d", status)
 	}
-	if status, _ := do(t, c, "POST", "http://helloworld:5000/nowhere", ""); status != 403 {
+	if status, _ := doRequest(t, c, "POST", "http://helloworld:5000/nowhere", ""); status != 403 {
 		t.Errorf("policy comes before routes: %d", status)
 	}
 }
 
-func TestHeaders(t *testing.T) {
-	m := sampleMesh(t)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
+func TestHeaderAndPathSanitizing(t *testing.T) {
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello/./a/../b?q=1", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-Forwarded-Client-Cert", "By=liar")
@@ -198,19 +198,19 @@ func TestHeaders(t *testing.T) {
 }
 
 // Where a CONNECT leads nowhere the client still gets an answer, in one of Envoy's two forms.
-func TestTunnelsThatLeadNowhere(t *testing.T) {
-	m := sampleMesh(t)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
+func TestConnectToUnknownDestination(t *testing.T) {
+	m := newSampleMesh(t)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
 	for _, authority := range []string{"10.1.2.3:5000", "helloworld.default.svc:5000", "10.1.2.3", "10.1.2.3:http", "[::ffff:10.96.244.186]:5000"} {
-		_, err := c.tunnel(authority)
+		_, err := c.openTunnel(authority)
 		var status *hbone.StatusError
 		if !errors.As(err, &status) || status.Status != 503 {
 			t.Errorf("%s: %v", authority, err)
 		}
 	}
 	for _, authority := range []string{vip + ":1", vip + ":0"} { // sniffed first, then nothing fits
-		conn, err := c.tunnel(authority)
+		conn, err := c.openTunnel(authority)
 		if err != nil {
 			t.Errorf("%s: %v", authority, err)
 			continue
@@ -236,8 +236,8 @@ func TestTunnelsThatLeadNowhere(t *testing.T) {
 
 // A server that speaks first is heard on a TCP port, and its session is half-closed in order.
 func TestServerFirstTCP(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, greeter)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, serveGreeter)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
@@ -247,14 +247,14 @@ func TestServerFirstTCP(t *testing.T) {
 			if err != nil {
 				return
 			}
-			go greeter(c)
+			go serveGreeter(c)
 		}
 	}()
-	m.route(podV2+":9000", l.Addr().String())
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
+	m.mapAddress(podV2+":9000", l.Addr().String())
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
 	for range 8 {
-		conn, err := c.tunnel(tcpVIP)
+		conn, err := c.openTunnel(tcpVIP)
 		testutil.NoError(t, err)
 		r := bufio.NewReader(conn)
 		line, err := r.ReadString('\n')
@@ -274,7 +274,7 @@ func TestServerFirstTCP(t *testing.T) {
 }
 
 // greeter speaks first, answers each line, and says bye at the client's end.
-func greeter(c net.Conn) {
+func serveGreeter(c net.Conn) {
 	fmt.Fprint(c, "220 who are you?\n")
 	r := bufio.NewReader(c)
 	for {
@@ -289,25 +289,25 @@ func greeter(c net.Conn) {
 }
 
 // With a policy that only knows HTTP, istiod sends an empty ALLOW to the TCP chain: nobody may, and the backend hears nothing.
-func TestDeniedTCPReachesNobody(t *testing.T) {
-	m := sampleMesh(t)
-	p := m.hbonePod(podV1, greeter)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+func TestDeniedTCPNeverReachesBackend(t *testing.T) {
+	m := newSampleMesh(t)
+	p := m.startHBONEPod(podV1, serveGreeter)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	// The reset follows the 200 so closely that either may be what the client notices.
-	if conn, err := m.client("sleep").tunnel(tcpVIP); err == nil {
+	if conn, err := m.newClient("sleep").openTunnel(tcpVIP); err == nil {
 		if _, err := conn.Read(make([]byte, 1)); err == nil {
 			t.Error("the greeting came through")
 		}
 	}
-	if n := p.tunnels.Load(); n != 0 {
+	if n := p.tunnelCount.Load(); n != 0 {
 		t.Errorf("the backend was connected to %d times", n)
 	}
 }
 
 // A port without a declared protocol is HTTP for those who speak HTTP, and TCP for the rest.
 func TestSniffedPort(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, func(c net.Conn) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		b, err := r.Peek(4)
 		if err != nil {
@@ -318,21 +318,21 @@ func TestSniffedPort(t *testing.T) {
 			_ = c.Close()
 			return
 		}
-		httpApp(hello("v1"))(&peeked{c, r})
+		httpApp(helloHandler("v1"))(&peekedConn{c, r})
 	})
 	for _, p := range []string{"http", "tcp"} {
-		m.endpoints("inbound-vip|7000|"+p+"|helloworld.default.svc.cluster.local", podV1+":7000")
+		m.setEndpoints("inbound-vip|7000|"+p+"|helloworld.default.svc.cluster.local", podV1+":7000")
 	}
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep")
-	if status, body := do(t, c.http(autoVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	if status, body := doRequest(t, c.http1Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/1.1: %d %q", status, body)
 	}
-	if status, body := do(t, c.http2(autoVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
+	if status, body := doRequest(t, c.http2Client(sniffedVIP), "GET", "http://helloworld:7000/x", ""); status != 200 || !strings.Contains(body, "GET /x") {
 		t.Errorf("HTTP/2: %d %q", status, body)
 	}
 	for range 4 {
-		conn, err := c.tunnel(autoVIP)
+		conn, err := c.openTunnel(sniffedVIP)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, "ping")
 		testutil.NoError(t, err)
@@ -342,32 +342,32 @@ func TestSniffedPort(t *testing.T) {
 	}
 }
 
-type peeked struct {
+type peekedConn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-func (p *peeked) Read(b []byte) (int, error) { return p.r.Read(b) }
+func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 
 // A kept-alive connection gets the new verdict with its next request.
-func TestPolicyChangeHoldsForTheNextRequest(t *testing.T) {
-	m := sampleMesh(t)
-	m.helloPods()
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+func TestPolicyChangeAppliesToNextRequest(t *testing.T) {
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
 	var dials atomic.Int64
-	cl := m.client("sleep")
+	cl := m.newClient("sleep")
 	c := &http.Client{Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
 		dials.Add(1)
-		return cl.tunnel(httpVIP)
+		return cl.openTunnel(httpVIP)
 	}}}
-	post := func() int { s, _ := do(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
+	post := func() int { s, _ := doRequest(t, c, "POST", "http://helloworld:5000/hello", ""); return s }
 	if s := post(); s != 403 {
 		t.Fatalf("before: %d", s)
 	}
-	before := m.server.Program().Version
-	m.editMain(withoutPolicy)
+	before := m.server.CompiledConfig().Version
+	m.editMainListener(withoutPolicy)
 	testutil.Eventually(t, "the new program", func() error {
-		if m.server.Program().Version == before {
+		if m.server.CompiledConfig().Version == before {
 			return errNotYet
 		}
 		return nil
@@ -382,7 +382,7 @@ func TestPolicyChangeHoldsForTheNextRequest(t *testing.T) {
 
 // 100 MB in both directions, whole.
 func TestLargeBodies(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
 	size := int64(100 << 20)
 	if testing.Short() {
 		size = 16 << 20 // the largest windows four times over
@@ -394,19 +394,19 @@ func TestLargeBodies(t *testing.T) {
 			fmt.Fprintf(w, "%d %x", n, sum.Sum(nil))
 			return
 		}
-		_, _ = io.CopyN(w, pattern{}, size)
+		_, _ = io.CopyN(w, patternReader{}, size)
 	})
-	m.hbonePod(podV1, httpApp(h))
-	m.plainPod(podV2+":5000", h)
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	c := m.client("sleep").http(httpVIP)
+	m.startHBONEPod(podV1, httpApp(h))
+	m.startPlainPod(podV2+":5000", h)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
 	c.Timeout = time.Minute
 	sum := sha256.New()
-	_, err := io.CopyN(sum, pattern{}, size)
+	_, err := io.CopyN(sum, patternReader{}, size)
 	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	for range 2 {
-		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream", io.LimitReader(pattern{}, size))
+		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream", io.LimitReader(patternReader{}, size))
 		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
 		testutil.NoError(t, err)
@@ -427,31 +427,31 @@ func TestLargeBodies(t *testing.T) {
 }
 
 // pattern is an endless stream that is not all the same.
-type pattern struct{}
+type patternReader struct{}
 
 // patternPart is what it repeats.
-var patternPart = func() (b [32 << 10]byte) {
+var patternBlock = func() (b [32 << 10]byte) {
 	for i := range b {
 		b[i] = byte(i * 7)
 	}
 	return b
 }()
 
-func (pattern) Read(p []byte) (int, error) { return copy(p, patternPart[:]), nil }
+func (patternReader) Read(p []byte) (int, error) { return copy(p, patternBlock[:]), nil }
 
 // A TCP session that a new policy does not allow ends; Envoy would keep it.
 func TestPolicyChangeEndsTCPSession(t *testing.T) {
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, greeter)
-	m.endpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	conn, err := m.client("sleep").tunnel(tcpVIP)
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, serveGreeter)
+	m.setEndpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(tcpVIP)
 	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf("%q %v", line, err)
 	}
-	m.ads.load("config/testdata/lds.json") // the policy is back
+	m.ads.loadFile("config/testdata/lds.json") // the policy is back
 	ended := make(chan error, 1)
 	go func() { _, err := r.ReadByte(); ended <- err }()
 	select {

@@ -15,14 +15,14 @@ import (
 
 // workloads finds the workload behind an address and says it in telemetry's words. A workload's *telemetry.Peer is made once and is
 // the same pointer for as long as the workload does not change: metrics use it as a key.
-type workloads struct {
-	table *wds.Table
-	made  sync.Map // *wds.Workload -> *telemetry.Peer
+type peerResolver struct {
+	table           *wds.Table
+	peersByWorkload sync.Map // *wds.Workload -> *telemetry.Peer
 	// parsed has what istiod and other proxies said in words: hbone.Told -> *telemetry.Peer. It is emptied when workloads change.
-	parsed sync.Map
+	peersByMetadata sync.Map
 }
 
-func (t *workloads) byAddr(a netip.Addr) *telemetry.Peer {
+func (t *peerResolver) peerByAddr(a netip.Addr) *telemetry.Peer {
 	if !a.IsValid() {
 		return nil
 	}
@@ -30,10 +30,10 @@ func (t *workloads) byAddr(a netip.Addr) *telemetry.Peer {
 	if w == nil {
 		return nil
 	}
-	if peer, ok := t.made.Load(w); ok {
+	if peer, ok := t.peersByWorkload.Load(w); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.made.LoadOrStore(w, &telemetry.Peer{
+	peer, _ := t.peersByWorkload.LoadOrStore(w, &telemetry.Peer{
 		Namespace: w.Namespace, Cluster: w.ClusterID,
 		CanonicalService: w.CanonicalName, CanonicalRevision: w.CanonicalRevision,
 		// Workload discovery knows no app and version labels; Istio takes the canonical ones.
@@ -46,17 +46,17 @@ func (t *workloads) byAddr(a netip.Addr) *telemetry.Peer {
 
 // of finds the workload of an endpoint: by its address, unless that is a gateway's into another network; else by what the proxy there told,
 // or istiod beside the address.
-func (t *workloads) of(ep *compiled.Endpoint, told *hbone.Told) *telemetry.Peer {
-	if !ep.Remote {
-		if peer := t.byAddr(ep.Address.Addr()); peer != nil {
+func (t *peerResolver) peerForEndpoint(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+	if !ep.ViaNetworkGateway {
+		if peer := t.peerByAddr(ep.Address.Addr()); peer != nil {
 			return peer
 		}
 	}
-	if told != nil {
-		if peer := t.told(*told, func() *telemetry.Peer {
-			peer := peermetadata.ParseBaggage(told.Baggage)
+	if info != nil {
+		if peer := t.loadOrParse(*info, func() *telemetry.Peer {
+			peer := peermetadata.ParseBaggage(info.Baggage)
 			if peer != nil {
-				peer.Identity = told.Identity
+				peer.Identity = info.Identity
 			}
 			return peer
 		}); peer != nil {
@@ -66,20 +66,20 @@ func (t *workloads) of(ep *compiled.Endpoint, told *hbone.Told) *telemetry.Peer 
 	if ep.Workload == "" {
 		return nil
 	}
-	return t.told(hbone.Told{Baggage: ep.Workload}, func() *telemetry.Peer { return parseWorkload(ep.Workload) })
+	return t.loadOrParse(hbone.PeerInfo{Baggage: ep.Workload}, func() *telemetry.Peer { return parseWorkloadMetadata(ep.Workload) })
 }
 
 // told returns the same pointer for the same words.
-func (t *workloads) told(words hbone.Told, parse func() *telemetry.Peer) *telemetry.Peer {
-	if peer, ok := t.parsed.Load(words); ok {
+func (t *peerResolver) loadOrParse(cacheKey hbone.PeerInfo, parse func() *telemetry.Peer) *telemetry.Peer {
+	if peer, ok := t.peersByMetadata.Load(cacheKey); ok {
 		return peer.(*telemetry.Peer)
 	}
-	peer, _ := t.parsed.LoadOrStore(words, parse())
+	peer, _ := t.peersByMetadata.LoadOrStore(cacheKey, parse())
 	return peer.(*telemetry.Peer)
 }
 
 // parseWorkload reads an endpoint's metadata istio.workload.
-func parseWorkload(s string) *telemetry.Peer {
+func parseWorkloadMetadata(s string) *telemetry.Peer {
 	parts := strings.Split(s, ";")
 	if len(parts) < 5 {
 		return nil
@@ -92,13 +92,13 @@ func parseWorkload(s string) *telemetry.Peer {
 }
 
 // Apply takes workloads from istiod. Peers of workloads that changed are forgotten, so that the cache follows the table.
-func (t *workloads) Apply(u *xdsclient.Update) []xdsclient.Rejection {
+func (t *peerResolver) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 	rejected := t.table.Apply(u)
-	t.parsed.Clear()
-	t.made.Range(func(key, _ any) bool {
+	t.peersByMetadata.Clear()
+	t.peersByWorkload.Range(func(key, _ any) bool {
 		w := key.(*wds.Workload)
 		if t.table.ByUID(w.UID) != w {
-			t.made.Delete(w)
+			t.peersByWorkload.Delete(w)
 		}
 		return true
 	})

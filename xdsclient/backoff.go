@@ -32,13 +32,13 @@ func (b Backoff) withDefaults() Backoff {
 }
 
 // whileWaiting is the back-off of a client that has no configuration yet.
-func (b Backoff) whileWaiting() Backoff {
+func (b Backoff) beforeFirstConfig() Backoff {
 	b.Max, b.Initial = b.Waiting, min(b.Initial, b.Waiting)
 	return b
 }
 
 // wait returns how long to wait before the attempt that follows n failed ones. random is in [0, 1).
-func (b Backoff) wait(n int, random float64) time.Duration {
+func (b Backoff) delay(n int, random float64) time.Duration {
 	d := b.Initial
 	for range n {
 		if d >= b.Max/2 {
@@ -51,4 +51,4 @@ func (b Backoff) wait(n int, random float64) time.Duration {
 }
 
 // next is wait with a random number.
-func (b Backoff) next(n int) time.Duration { return b.wait(n, rand.Float64()) }
+func (b Backoff) randomDelay(n int) time.Duration { return b.delay(n, rand.Float64()) }

@@ -12,8 +12,8 @@ import (
 
 // What Config.Clean takes out of a resource is known to nobody: neither the handler nor the cache, be it accepted or not. The same resource with another
 // secret is unchanged.
-func TestClean(t *testing.T) {
-	m := newMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
+func TestCleanRemovesSecrets(t *testing.T) {
+	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
 	m.clean = func(typeURL string, value []byte) []byte {
 		if typeURL != TypeCluster {
 			t.Errorf("asked about %s", typeURL)
@@ -22,7 +22,7 @@ func TestClean(t *testing.T) {
 		return []byte(text)
 	}
 	m.connect()
-	m.ready()
+	m.takeRequests()
 	send := func(value string) *Update {
 		return m.receive(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Resources: []*discoveryv3.Resource{{Name: "a", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(value)}}}})
 	}

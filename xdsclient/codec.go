@@ -17,29 +17,29 @@ import (
 // received is a response whose values are parts of the memory that gRPC has read it into, until release. A waypoint of 10,000 services
 // gets all of its clusters and a listener of 45 MB whenever one is added, and nearly all of that is as it was: it is looked at where it lies, and
 // only what is new is copied ([Resource.keep]).
-type received struct {
+type pooledResponse struct {
 	discoveryv3.DeltaDiscoveryResponse
 	free func()
 }
 
 // release gives the memory back, after which nobody may have a part of it.
-func (r *received) release() {
+func (r *pooledResponse) release() {
 	r.Resources = nil
 	r.free()
 }
 
 // codec is gRPC's for protobufs, and knows how to read into a [received].
-type codec struct {
+type zeroCopyCodec struct {
 	encoding.CodecV2
-	frames *frames
+	pool *framePool
 }
 
-func (c codec) Unmarshal(data mem.BufferSlice, v any) error {
-	r, ok := v.(*received)
+func (c zeroCopyCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	r, ok := v.(*pooledResponse)
 	if !ok {
 		return c.CodecV2.Unmarshal(data, v)
 	}
-	raw, last, free := c.frames.read(data)
+	raw, last, free := c.pool.readMessage(data)
 	r.free = free
 	err := decodeResponse(raw, last, &r.DeltaDiscoveryResponse)
 	if err != nil {
@@ -79,13 +79,13 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 		}
 		r := &discoveryv3.Resource{}
 		resources = append(resources, r)
-		if !plain(value, r, &typeURL) {
+		if !decodeSimpleResource(value, r, &typeURL) {
 			proto.Reset(r)
 			return proto.Unmarshal(value, r)
 		}
 		return nil
 	}
-	if err := errors.Join(fields(raw, each), fields(last, each)); err != nil {
+	if err := errors.Join(forEachField(raw, each), forEachField(last, each)); err != nil {
 		return err
 	}
 	if err := proto.Unmarshal(rest, resp); err != nil {
@@ -97,21 +97,21 @@ func decodeResponse(raw, last []byte, resp *discoveryv3.DeltaDiscoveryResponse) 
 
 // plain decodes a resource that has nothing but a name, a version and a value. It returns false for any other, and for what is not
 // valid. Resources with the type URL of the one before share that string.
-func plain(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
-	err := fields(raw, func(num protowire.Number, _, v []byte) error {
+func decodeSimpleResource(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
+	err := forEachField(raw, func(num protowire.Number, _, v []byte) error {
 		switch {
 		case v == nil:
-			return errNotPlain
+			return errNotSimpleResource
 		case num == nameField && utf8.Valid(v):
 			r.Name = string(v)
 		case num == versionField && utf8.Valid(v):
 			r.Version = string(v)
 		case num == resourceField && r.Resource == nil:
 			r.Resource = &anypb.Any{}
-			return fields(v, func(num protowire.Number, _, v []byte) error {
+			return forEachField(v, func(num protowire.Number, _, v []byte) error {
 				switch {
 				case v == nil:
-					return errNotPlain
+					return errNotSimpleResource
 				case num == typeURLField && utf8.Valid(v):
 					if *typeURL != string(v) {
 						*typeURL = string(v)
@@ -120,22 +120,22 @@ func plain(raw []byte, r *discoveryv3.Resource, typeURL *string) bool {
 				case num == valueField:
 					r.Resource.Value = v[:len(v):len(v)]
 				default:
-					return errNotPlain
+					return errNotSimpleResource
 				}
 				return nil
 			})
 		default:
-			return errNotPlain
+			return errNotSimpleResource
 		}
 		return nil
 	})
 	return err == nil
 }
 
-var errNotPlain = errors.New("not a plain resource")
+var errNotSimpleResource = errors.New("not a plain resource")
 
 // fields calls f with each field of a message: all of it, and its value if that is length-delimited (never nil then).
-func fields(raw []byte, f func(num protowire.Number, whole, value []byte) error) error {
+func forEachField(raw []byte, f func(num protowire.Number, whole, value []byte) error) error {
 	for len(raw) > 0 {
 		num, typ, n := protowire.ConsumeTag(raw)
 		if n < 0 {

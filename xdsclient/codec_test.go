@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-func responseWith(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
+func responseWithValueSizes(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 	r := &discoveryv3.DeltaDiscoveryResponse{
 		SystemVersionInfo: "7", TypeUrl: TypeListener, Nonce: "n", RemovedResources: []string{"gone", "too"},
 		ControlPlane: nil,
@@ -28,10 +28,10 @@ func responseWith(sizes ...int) *discoveryv3.DeltaDiscoveryResponse {
 }
 
 // Whatever proto.Unmarshal makes of a response, decodeResponse makes of it, and it refuses what proto.Unmarshal refuses.
-func TestDecodeResponseIsUnmarshal(t *testing.T) {
+func TestDecodeResponseMatchesUnmarshal(t *testing.T) {
 	var cases [][]byte
 	for _, r := range []*discoveryv3.DeltaDiscoveryResponse{
-		{}, responseWith(), responseWith(0), responseWith(3000), responseWith(10, 3000, 20), responseWith(3000, 3000), responseWith(1, 2, 3),
+		{}, responseWithValueSizes(), responseWithValueSizes(0), responseWithValueSizes(3000), responseWithValueSizes(10, 3000, 20), responseWithValueSizes(3000, 3000), responseWithValueSizes(1, 2, 3),
 		{Resources: []*discoveryv3.Resource{{Name: "no resource at all, and yet the longest field of the message by far"}}},
 	} {
 		raw, err := proto.Marshal(r)

@@ -27,8 +27,8 @@ import (
 
 // controlPlane is go-control-plane's delta ADS server behind TLS and a token check.
 type controlPlane struct {
-	cache cache.SnapshotCache
-	node  string
+	cache  cache.SnapshotCache
+	nodeID string
 
 	mu       sync.Mutex
 	token    string
@@ -39,12 +39,12 @@ type controlPlane struct {
 func newControlPlane() *controlPlane {
 	return &controlPlane{
 		cache: cache.NewSnapshotCache(true, cache.IDHash{}, nil), token: "secret",
-		node: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local",
+		nodeID: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local",
 	}
 }
 
 // serve runs it; see [serve].
-func (cp *controlPlane) serve(t *testing.T, p *pki, addr string, opts ...grpc.ServerOption) (string, func()) {
+func (cp *controlPlane) serve(t *testing.T, p *testPKI, addr string, opts ...grpc.ServerOption) (string, func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	t.Cleanup(cancel)
 	ads := serverv3.NewServer(ctx, cp.cache, serverv3.CallbackFuncs{
@@ -62,7 +62,7 @@ func (cp *controlPlane) serve(t *testing.T, p *pki, addr string, opts ...grpc.Se
 		StreamDeltaRequestFunc: func(_ context.Context, _ int64, r *discoveryv3.DeltaDiscoveryRequest) error {
 			cp.mu.Lock()
 			defer cp.mu.Unlock()
-			line := printRequest(r)
+			line := formatRequest(r)
 			if r.GetResponseNonce() != "" {
 				line = strings.Replace(line, " "+r.GetResponseNonce(), "", 1)
 			}
@@ -70,11 +70,11 @@ func (cp *controlPlane) serve(t *testing.T, p *pki, addr string, opts ...grpc.Se
 			return nil
 		},
 	})
-	return serve(t, p, addr, ads, opts...)
+	return serveADS(t, p, addr, ads, opts...)
 }
 
 // set publishes clusters (with an endpoint each) and listeners.
-func (cp *controlPlane) set(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
+func (cp *controlPlane) setSnapshot(t *testing.T, clusters []*clusterv3.Cluster, listeners ...*listenerv3.Listener) {
 	t.Helper()
 	cp.mu.Lock()
 	cp.version++
@@ -92,12 +92,12 @@ func (cp *controlPlane) set(t *testing.T, clusters []*clusterv3.Cluster, listene
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := cp.cache.SetSnapshot(context.Background(), cp.node, snapshot); err != nil {
+	if err := cp.cache.SetSnapshot(context.Background(), cp.nodeID, snapshot); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (cp *controlPlane) saw(line string) bool {
+func (cp *controlPlane) sawRequest(line string) bool {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	for _, r := range cp.requests {
@@ -115,24 +115,24 @@ func withToken(token *func() (string, error)) func(*Config) {
 	}
 }
 
-func secret() *func() (string, error) {
+func validTokenSource() *func() (string, error) {
 	f := func() (string, error) { return "secret", nil }
 	return &f
 }
 
-func TestControlPlane(t *testing.T) {
-	p, cp := newPKI(), newControlPlane()
+func TestUpdatesFromGoControlPlane(t *testing.T) {
+	p, cp := newTestPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0")
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"), listener("l2"))
-	c, h, _ := start(t, p, addr, withToken(secret()))
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"), newListener("l2"))
+	c, h, _ := startClient(t, p, addr, withToken(validTokenSource()))
 
 	testutil.WaitFor(t, "clusters, endpoints and listeners arrive", func() bool {
-		return h.names(TypeCluster) == "a b" && h.names(TypeEndpoint) == "a b" && h.names(TypeListener) == "l1 l2"
+		return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b" && h.acceptedNames(TypeListener) == "l1 l2"
 	})
 	testutil.WaitFor(t, "all is acknowledged", func() bool {
-		return cp.saw("send CDS ACK") && cp.saw("send EDS ACK") && cp.saw("send LDS ACK")
+		return cp.sawRequest("send CDS ACK") && cp.sawRequest("send EDS ACK") && cp.sawRequest("send LDS ACK")
 	})
-	if !cp.saw("send CDS node=" + cp.node) {
+	if !cp.sawRequest("send CDS node=" + cp.nodeID) {
 		t.Errorf("no node: %q", cp.requests)
 	}
 	if s := c.Status(); !s.Connected || s.Since.IsZero() || s.Streams != 1 || s.Failures != 0 || s.BytesReceived == 0 || s.BytesSent == 0 {
@@ -142,9 +142,9 @@ func TestControlPlane(t *testing.T) {
 	// A change of one cluster and the removal of another reach the consumer as such.
 	changed := edsCluster("a")
 	changed.AltStatName = "changed"
-	cp.set(t, []*clusterv3.Cluster{changed, edsCluster("c")}, listener("l1"))
+	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, newListener("l1"))
 	testutil.WaitFor(t, "the change arrives", func() bool {
-		return h.names(TypeCluster) == "a c" && h.names(TypeEndpoint) == "a c" && h.names(TypeListener) == "l1"
+		return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c" && h.acceptedNames(TypeListener) == "l1"
 	})
 	r, ok := c.Get(TypeCluster, "a")
 	if !ok {
@@ -159,11 +159,11 @@ func TestControlPlane(t *testing.T) {
 	}
 
 	// A bad listener is refused by name; the good one is in force, and the stream goes on.
-	cp.set(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"}, listener("l3"))
+	cp.setSnapshot(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"}, newListener("l3"))
 	testutil.WaitFor(t, "the NACK", func() bool {
-		return cp.saw("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
+		return cp.sawRequest("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
 	})
-	if got := h.names(TypeListener); got != "l1 l3" {
+	if got := h.acceptedNames(TypeListener); got != "l1 l3" {
 		t.Errorf("listeners in force: %q", got)
 	}
 	s := c.Snapshot(TypeListener)
@@ -176,23 +176,23 @@ func TestControlPlane(t *testing.T) {
 }
 
 // TestRestart: the server goes away while the client serves on, and returns at the same address with another configuration.
-func TestRestart(t *testing.T) {
-	p, cp := newPKI(), newControlPlane()
+func TestReconnectAfterServerRestart(t *testing.T) {
+	p, cp := newTestPKI(), newControlPlane()
 	addr, stop := cp.serve(t, p, "127.0.0.1:0")
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"))
-	c, h, lines := start(t, p, addr, withToken(secret()))
-	testutil.WaitFor(t, "first configuration", func() bool { return h.names(TypeEndpoint) == "a b" && h.names(TypeListener) == "l1" })
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
+	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
+	testutil.WaitFor(t, "first configuration", func() bool { return h.acceptedNames(TypeEndpoint) == "a b" && h.acceptedNames(TypeListener) == "l1" })
 
 	stop()
 	testutil.WaitFor(t, "failures are counted", func() bool { return c.Status().Failures >= 3 && !c.Status().Connected })
-	if got := h.names(TypeCluster); got != "a b" {
+	if got := h.acceptedNames(TypeCluster); got != "a b" {
 		t.Errorf("in force while istiod is away: %q", got)
 	}
-	before := h.log()
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, listener("l1"))
+	before := h.updateLog()
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, newListener("l1"))
 	cp.serve(t, p, addr)
-	testutil.WaitFor(t, "second configuration", func() bool { return h.names(TypeCluster) == "a c" && h.names(TypeEndpoint) == "a c" })
-	if got := strings.TrimPrefix(h.log(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
+	testutil.WaitFor(t, "second configuration", func() bool { return h.acceptedNames(TypeCluster) == "a c" && h.acceptedNames(TypeEndpoint) == "a c" })
+	if got := strings.TrimPrefix(h.updateLog(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
 	if n := lines.count("failed to get configuration"); n != 1 {
@@ -201,18 +201,18 @@ func TestRestart(t *testing.T) {
 }
 
 // TestRecycledConnections: istiod ends connections of a certain age, here of a fifth of a second instead of half an hour.
-func TestRecycledConnections(t *testing.T) {
-	p, cp := newPKI(), newControlPlane()
+func TestRecycledConnectionIsNotAFailure(t *testing.T) {
+	p, cp := newTestPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0", grpc.KeepaliveParams(keepalive.ServerParameters{
 		MaxConnectionAge: 200 * time.Millisecond, MaxConnectionAgeGrace: 50 * time.Millisecond,
 	}))
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a")}, listener("l1"))
-	c, h, lines := start(t, p, addr, withToken(secret()))
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a")}, newListener("l1"))
+	c, h, lines := startClient(t, p, addr, withToken(validTokenSource()))
 	testutil.WaitFor(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"))
-	testutil.WaitFor(t, "a change on a later stream", func() bool { return h.names(TypeCluster) == "a b" && h.names(TypeEndpoint) == "a b" })
-	if n := strings.Count(h.log(), "+a"); n != 2 { // once as a cluster, once as endpoints
-		t.Errorf("a was applied %d times:\n%s", n, h.log())
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, newListener("l1"))
+	testutil.WaitFor(t, "a change on a later stream", func() bool { return h.acceptedNames(TypeCluster) == "a b" && h.acceptedNames(TypeEndpoint) == "a b" })
+	if n := strings.Count(h.updateLog(), "+a"); n != 2 { // once as a cluster, once as endpoints
+		t.Errorf("a was applied %d times:\n%s", n, h.updateLog())
 	}
 	if n := lines.count("failed to get configuration"); n != 0 {
 		t.Errorf("recycling was reported as a failure, %d times", n)
@@ -220,21 +220,21 @@ func TestRecycledConnections(t *testing.T) {
 }
 
 // TestTokenAndRootsAreReadAgain: both are wrong at first, and right later, as after a rotation.
-func TestTokenAndRootsAreReadAgain(t *testing.T) {
-	p, cp := newPKI(), newControlPlane()
+func TestTokenAndRootsAreReloaded(t *testing.T) {
+	p, cp := newTestPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0")
-	cp.set(t, []*clusterv3.Cluster{edsCluster("a")}, listener("l1"))
+	cp.setSnapshot(t, []*clusterv3.Cluster{edsCluster("a")}, newListener("l1"))
 
 	var mu sync.Mutex
-	token, tokenErr, roots := "", errors.New("no such file"), newPKI().roots
+	token, tokenErr, roots := "", errors.New("no such file"), newTestPKI().roots
 	get := func() (string, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		return token, tokenErr
 	}
-	c, h, lines := start(t, p, addr, func(cfg *Config) {
+	c, h, lines := startClient(t, p, addr, func(cfg *Config) {
 		withToken(&get)(cfg)
-		cfg.RootCAs = rootsOf(&mu, &roots)
+		cfg.RootCAs = lockedRootCAs(&mu, &roots)
 	})
 	step := func(reason string, next func()) {
 		t.Helper()
@@ -247,7 +247,7 @@ func TestTokenAndRootsAreReadAgain(t *testing.T) {
 	step("the token is empty", func() { token = "stale\n" })
 	step("certificate signed by unknown authority", func() { roots = p.roots })
 	step(`Unauthenticated: token "Bearer stale"`, func() { token = "secret" })
-	testutil.WaitFor(t, "configuration", func() bool { return h.names(TypeCluster) == "a" && c.Status().Connected })
+	testutil.WaitFor(t, "configuration", func() bool { return h.acceptedNames(TypeCluster) == "a" && c.Status().Connected })
 	if n := lines.count("failed to get configuration"); n != 4 {
 		t.Errorf("four reasons were logged as %d", n)
 	}

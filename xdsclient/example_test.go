@@ -15,13 +15,13 @@ import (
 )
 
 // config is the smallest useful consumer: workloads go into a table, and for each cluster the endpoints are asked for.
-type config struct {
+type exampleHandler struct {
 	client   *xdsclient.Client
 	peers    *wds.Table
 	clusters map[string]*clusterv3.Cluster
 }
 
-func (c *config) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+func (c *exampleHandler) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 	switch u.TypeURL {
 	case xdsclient.TypeWorkload:
 		return c.peers.Apply(u)
@@ -45,7 +45,7 @@ func (c *config) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 
 // A client that talks to istiod with a token, until interrupted.
 func Example() {
-	handler := &config{peers: wds.NewTable("network1"), clusters: make(map[string]*clusterv3.Cluster)}
+	handler := &exampleHandler{peers: wds.NewTable("network1"), clusters: make(map[string]*clusterv3.Cluster)}
 	client, err := xdsclient.New(xdsclient.Config{
 		Target: "istiod.istio-system.svc:15012",
 		RootCAs: func() (*x509.CertPool, error) {

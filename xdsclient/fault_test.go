@@ -23,7 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func rootsOf(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
+func lockedRootCAs(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
 	return func() (*x509.CertPool, error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -32,7 +32,7 @@ func rootsOf(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, erro
 }
 
 // until reads requests until one is of the type and satisfies ok.
-func until(stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool) (*discoveryv3.DeltaDiscoveryRequest, error) {
+func recvUntil(stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscoveryRequest) bool) (*discoveryv3.DeltaDiscoveryRequest, error) {
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -44,41 +44,41 @@ func until(stream deltaStream, typeURL string, ok func(*discoveryv3.DeltaDiscove
 	}
 }
 
-func answerTo(nonce string) func(*discoveryv3.DeltaDiscoveryRequest) bool {
+func hasNonce(nonce string) func(*discoveryv3.DeltaDiscoveryRequest) bool {
 	return func(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetResponseNonce() == nonce }
 }
 
-func initial(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetResponseNonce() == "" }
+func isInitialRequest(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetResponseNonce() == "" }
 
 // TestGarbage: resources that are no protobufs are rejected by name; the others of the response are in force.
-func TestGarbage(t *testing.T) {
-	p := newPKI()
-	truncated := pack(t, "truncated", edsCluster("truncated"))
+func TestMalformedResourcesAreRejected(t *testing.T) {
+	p := newTestPKI()
+	truncated := packResource(t, "truncated", edsCluster("truncated"))
 	truncated.Resource.Value = truncated.Resource.Value[:len(truncated.Resource.Value)-3]
 	response := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n1", Resources: []*discoveryv3.Resource{
 		{Name: "garbage", Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte("\xff\xff\xff garbage")}},
-		pack(t, "good", edsCluster("good")),
+		packResource(t, "good", edsCluster("good")),
 		truncated,
 		{Name: "wrong-type", Resource: &anypb.Any{TypeUrl: TypeListener}},
 	}}
-	answered := make(chan string, 1)
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
-		if _, err := until(s, TypeCluster, initial); err != nil {
+	nackMessage := make(chan string, 1)
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
 		if err := s.Send(response); err != nil {
 			return err
 		}
-		r, err := until(s, TypeCluster, answerTo("n1"))
+		r, err := recvUntil(s, TypeCluster, hasNonce("n1"))
 		if err != nil {
 			return err
 		}
-		answered <- r.GetErrorDetail().GetMessage()
+		nackMessage <- r.GetErrorDetail().GetMessage()
 		<-s.Context().Done()
 		return nil
 	}})
-	c, h, _ := start(t, p, addr, nil)
-	got := <-answered
+	c, h, _ := startClient(t, p, addr, nil)
+	got := <-nackMessage
 	for _, want := range []string{
 		"Error adding/updating cluster(s) ", "garbage: not a valid envoy.config.cluster.v3.Cluster",
 		"truncated: not a valid envoy.config.cluster.v3.Cluster", "wrong-type: resource.type_url",
@@ -87,7 +87,7 @@ func TestGarbage(t *testing.T) {
 			t.Errorf("the NACK %q lacks %q", got, want)
 		}
 	}
-	if got := h.names(TypeCluster); got != "good" {
+	if got := h.acceptedNames(TypeCluster); got != "good" {
 		t.Errorf("in force: %q", got)
 	}
 	if s := c.Status(); s.Streams != 1 || !s.Connected {
@@ -96,9 +96,9 @@ func TestGarbage(t *testing.T) {
 }
 
 // TestRefusals: istiod refuses for a while, in every way that it knows, and then serves.
-func TestRefusals(t *testing.T) {
-	p := newPKI()
-	refusals := []error{
+func TestClientRetriesRejectedStreams(t *testing.T) {
+	p := newTestPKI()
+	streamErrors := []error{
 		status.Error(codes.PermissionDenied, "no identities"), status.Error(codes.PermissionDenied, "no identities"),
 		status.Error(codes.Unauthenticated, "token expired"),
 		status.Error(codes.Unavailable, "server is not ready"), status.Error(codes.Unavailable, "server is not ready"),
@@ -106,9 +106,9 @@ func TestRefusals(t *testing.T) {
 		status.Error(codes.Unknown, "server is not ready to serve discovery information"),
 	}
 	var attempt atomic.Int32
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
-		if n := int(attempt.Add(1)); n <= len(refusals) {
-			return refusals[n-1]
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+		if n := int(attempt.Add(1)); n <= len(streamErrors) {
+			return streamErrors[n-1]
 		}
 		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{
 			TypeUrl: TypeCluster, Nonce: "n", ControlPlane: &corev3.ControlPlane{Identifier: "istiod-1"},
@@ -118,10 +118,10 @@ func TestRefusals(t *testing.T) {
 		<-s.Context().Done()
 		return nil
 	}})
-	c, _, lines := start(t, p, addr, nil)
+	c, _, lines := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "connected", func() bool { return c.Status().Connected })
 	s := c.Status()
-	if s.Failures != uint64(len(refusals)) || s.Streams != uint64(len(refusals))+1 || s.ControlPlane != "istiod-1" {
+	if s.Failures != uint64(len(streamErrors)) || s.Streams != uint64(len(streamErrors))+1 || s.ControlPlane != "istiod-1" {
 		t.Errorf("status %+v", s)
 	}
 	for reason, want := range map[string]int{
@@ -136,38 +136,38 @@ func TestRefusals(t *testing.T) {
 
 // TestSilence: the server opens the stream and says nothing. The client waits, keeps asking for what is subscribed, and can be
 // stopped (start checks that).
-func TestSilence(t *testing.T) {
-	p := newPKI()
-	asked := make(chan struct{})
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
-		_, err := until(s, TypeSecret, func(r *discoveryv3.DeltaDiscoveryRequest) bool {
+func TestClientWaitsForSilentServer(t *testing.T) {
+	p := newTestPKI()
+	subscribed := make(chan struct{})
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+		_, err := recvUntil(s, TypeSecret, func(r *discoveryv3.DeltaDiscoveryRequest) bool {
 			return len(r.GetResourceNamesSubscribe()) == 1 && r.GetResourceNamesSubscribe()[0] == "kubernetes://tls"
 		})
 		if err != nil {
 			return err
 		}
-		close(asked)
+		close(subscribed)
 		<-s.Context().Done()
 		return nil
 	}})
-	c, h, _ := start(t, p, addr, nil)
+	c, h, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "the stream opens", func() bool { return c.Status().Streams == 1 })
 	c.Subscribe(TypeSecret, "kubernetes://tls")
-	<-asked
-	if s := c.Status(); s.Connected || s.Failures != 0 || h.log() != "" {
-		t.Errorf("status %+v, updates %q", s, h.log())
+	<-subscribed
+	if s := c.Status(); s.Connected || s.Failures != 0 || h.updateLog() != "" {
+		t.Errorf("status %+v, updates %q", s, h.updateLog())
 	}
 }
 
 // TestDeafPort: something accepts connections and never speaks TLS. The attempt is given up after connectTimeout.
-func TestDeafPort(t *testing.T) {
+func TestStalledTLSHandshakeTimesOut(t *testing.T) {
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }() // the test is over
-	c, _, _ := start(t, newPKI(), l.Addr().String(), nil)
+	c, _, _ := startClient(t, newTestPKI(), l.Addr().String(), nil)
 	testutil.WaitFor(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
 	if got := c.Status().LastError; !strings.HasPrefix(got, "Unavailable") {
 		t.Errorf("reason %q", got)
@@ -176,11 +176,11 @@ func TestDeafPort(t *testing.T) {
 
 // TestServerThatDoesNotRead sends far more responses than the answers to them fit into the flow-control window, and reads none. If
 // the client waited for its answers to be taken, both would wait for ever.
-func TestServerThatDoesNotRead(t *testing.T) {
-	p := newPKI()
+func TestNonReadingServerDoesNotDeadlock(t *testing.T) {
+	p := newTestPKI()
 	const responses = 3000
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
-		if _, err := until(s, TypeCluster, initial); err != nil {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
 		for i := range responses {
@@ -191,7 +191,7 @@ func TestServerThatDoesNotRead(t *testing.T) {
 		<-s.Context().Done()
 		return nil
 	}}, grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(64<<10))
-	c, _, _ := start(t, p, addr, nil)
+	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "all responses are read", func() bool { return c.Status().Responses == responses })
 	s := c.Status()
 	if s.Streams != 1 {
@@ -203,15 +203,15 @@ func TestServerThatDoesNotRead(t *testing.T) {
 }
 
 // TestLargeResponse: a push may be larger than gRPC's default limit of 4 MiB.
-func TestLargeResponse(t *testing.T) {
-	p := newPKI()
+func TestResponseAboveDefaultGRPCLimit(t *testing.T) {
+	p := newTestPKI()
 	large := &clusterv3.Cluster{Name: "large", AltStatName: strings.Repeat("x", 6<<20)}
 	want, err := proto.Marshal(large)
 	if err != nil {
 		t.Fatal(err)
 	}
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
-		if _, err := until(s, TypeCluster, initial); err != nil {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
+		if _, err := recvUntil(s, TypeCluster, isInitialRequest); err != nil {
 			return err
 		}
 		if err := s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n", Resources: []*discoveryv3.Resource{
@@ -222,7 +222,7 @@ func TestLargeResponse(t *testing.T) {
 		<-s.Context().Done()
 		return nil
 	}})
-	c, _, _ := start(t, p, addr, nil)
+	c, _, _ := startClient(t, p, addr, nil)
 	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
 	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) || !proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
 		t.Error("the bytes differ")
@@ -235,14 +235,14 @@ func TestLargeResponse(t *testing.T) {
 // TestSubscribeConcurrently subscribes from many goroutines while responses arrive. The server must end up with exactly the names that
 // are wanted, and no request may subscribe to everything.
 func TestSubscribeConcurrently(t *testing.T) {
-	p := newPKI()
+	p := newTestPKI()
 	const goroutines, names = 8, 20
 	var known sync.Map
-	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: func(s deltaStream) error {
 		go func() {
 			for i := 0; s.Context().Err() == nil; i++ {
 				if s.Send(&discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: fmt.Sprint(i), Resources: []*discoveryv3.Resource{
-					pack(t, "l", listener("l")),
+					packResource(t, "l", newListener("l")),
 				}}) != nil {
 					return
 				}
@@ -267,7 +267,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 			}
 		}
 	}})
-	c, _, _ := start(t, p, addr, nil)
+	c, _, _ := startClient(t, p, addr, nil)
 	var workers sync.WaitGroup
 	for g := range goroutines {
 		workers.Go(func() {
@@ -293,21 +293,21 @@ func TestSubscribeConcurrently(t *testing.T) {
 }
 
 // TestPlaintext: without TLS the token stays here, and that is said.
-func TestPlaintext(t *testing.T) {
+func TestTokenIsNotSentOverPlaintext(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
 	token := make(chan string, 1)
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scripted{script: func(s deltaStream) error {
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, &scriptedServer{script: func(s deltaStream) error {
 		token <- callerMetadata(s.Context(), "authorization")
 		<-s.Context().Done()
 		return nil
 	}})
 	go func() { _ = server.Serve(l) }() // ends by Stop
 	defer server.Stop()
-	_, _, lines := start(t, &pki{}, l.Addr().String(), func(cfg *Config) {
+	_, _, lines := startClient(t, &testPKI{}, l.Addr().String(), func(cfg *Config) {
 		cfg.Plaintext, cfg.RootCAs = true, nil
 		cfg.Token = func() (string, error) { return "secret", nil }
 	})
@@ -319,8 +319,8 @@ func TestPlaintext(t *testing.T) {
 	}
 }
 
-func TestRunTwice(t *testing.T) {
-	c, _, _ := start(t, newPKI(), "127.0.0.1:1", nil)
+func TestSecondRunFails(t *testing.T) {
+	c, _, _ := startClient(t, newTestPKI(), "127.0.0.1:1", nil)
 	testutil.WaitFor(t, "running", c.running.Load)
 	if err := c.Run(context.Background()); err == nil || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("error %v", err)

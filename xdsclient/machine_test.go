@@ -17,11 +17,11 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
-var update = flag.Bool("update", false, "rewrite the expected output in testdata")
+var updateGolden = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // TestMachine walks the state machine through testdata/*.txt. In such a file, a line that begins with "> " is an input,
 // the indented lines after it are what the machine did, and everything else is prose. See testdata/README.txt for the inputs.
-func TestMachine(t *testing.T) {
+func TestStateMachineScripts(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 2 {
 		t.Fatalf("fixtures missing: %v %v", files, err)
@@ -32,8 +32,8 @@ func TestMachine(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			got := replay(t, string(want))
-			if *update {
+			got := replayScript(t, string(want))
+			if *updateGolden {
 				if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 					t.Fatal(err)
 				}
@@ -47,15 +47,15 @@ func TestMachine(t *testing.T) {
 }
 
 // replay returns the text with the output lines written anew.
-func replay(t *testing.T, text string) string {
-	w := &walk{t: t, m: newMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload}, []string{TypeWorkload})}
+func replayScript(t *testing.T, text string) string {
+	w := &scriptRunner{t: t, machine: newStateMachine(&corev3.Node{Id: "waypoint"}, []string{TypeCluster, TypeListener, TypeWorkload}, []string{TypeWorkload})}
 	var out strings.Builder
 	for line := range strings.Lines(text) {
 		command, isInput := strings.CutPrefix(line, "> ")
 		switch {
 		case isInput:
 			out.WriteString(line)
-			w.run(strings.TrimSpace(command))
+			w.runCommand(strings.TrimSpace(command))
 			for _, o := range w.out {
 				out.WriteString("  " + o + "\n")
 			}
@@ -68,70 +68,70 @@ func replay(t *testing.T, text string) string {
 	return out.String()
 }
 
-type walk struct {
-	t   *testing.T
-	m   *machine
-	now time.Time
-	out []string
+type scriptRunner struct {
+	t       *testing.T
+	machine *stateMachine
+	now     time.Time
+	out     []string
 }
 
-func (w *walk) printf(format string, args ...any) {
+func (w *scriptRunner) printf(format string, args ...any) {
 	w.out = append(w.out, strings.Split(fmt.Sprintf(format, args...), "\n")...)
 }
 
 // run executes one input. A leading "+" holds back the flush, so that several inputs go out together.
-func (w *walk) run(command string) {
+func (w *scriptRunner) runCommand(command string) {
 	command, hold := strings.CutPrefix(command, "+")
 	words := strings.Fields(command)
 	args := words[1:]
 	w.now = w.now.Add(time.Second)
 	switch words[0] {
 	case "connect":
-		w.m.connect()
+		w.machine.connect()
 	case "disconnect":
-		w.m.disconnect()
+		w.machine.disconnect()
 	case "names":
-		w.m.setNames(longType(w.t, args[0]), args[1:])
+		w.machine.setNames(typeURLFor(w.t, args[0]), args[1:])
 	case "subscribe":
-		w.m.subscribe(longType(w.t, args[0]), args[1:])
+		w.machine.subscribe(typeURLFor(w.t, args[0]), args[1:])
 	case "unsubscribe":
-		w.m.unsubscribe(longType(w.t, args[0]), args[1:])
+		w.machine.unsubscribe(typeURLFor(w.t, args[0]), args[1:])
 	case "recv":
-		w.printUpdate(w.m.receive(response(w.t, args)))
+		w.printUpdate(w.machine.receive(parseScriptResponse(w.t, args)))
 	case "accept":
-		var behind []Rejection
+		var unapplied []Rejection
 		if len(args) > 0 { // all but a part
-			behind = []Rejection{{Name: args[0], Field: args[1], Reason: strings.Join(args[2:], " ")}}
+			unapplied = []Rejection{{Name: args[0], Field: args[1], Reason: strings.Join(args[2:], " ")}}
 		}
-		w.m.finish(nil, w.now, behind...)
+		w.machine.finish(nil, w.now, unapplied...)
 	case "reject":
 		var rejected []Rejection
 		for _, r := range strings.Split(strings.TrimPrefix(command, "reject "), " | ") {
 			part := strings.SplitN(r, " ", 3)
 			rejected = append(rejected, Rejection{Name: part[0], Field: part[1], Reason: part[2]})
 		}
-		w.m.finish(rejected, w.now)
+		w.machine.finish(rejected, w.now)
 	case "show":
-		w.show(w.m.typeSnapshot(longType(w.t, args[0])))
+		w.printSnapshot(w.machine.typeSnapshot(typeURLFor(w.t, args[0])))
 	default:
 		w.t.Fatalf("unknown input %q", command)
 	}
-	for _, n := range w.m.notes {
+	for _, n := range w.machine.warnings {
 		w.printf("log: %s", n)
 	}
-	w.m.notes = nil
+	w.machine.warnings = nil
 	if hold {
 		return
 	}
-	for _, r := range w.m.ready() {
-		w.printf("%s", printRequest(r))
+	for _, r := range w.machine.takeRequests() {
+		w.printf("%s", formatRequest(r))
 	}
 }
 
 // response reads "CDS nonce=1 a=bytes b=bytes@version -c": resources a and b, c removed. Odd ones: "a!" has no body, "a~x" has
 // a body of another type, "a^x" a ttl, "a%x" a resource_name, "=x" no name.
-func response(t *testing.T, args []string) *discoveryv3.DeltaDiscoveryResponse {
-	url := longType(t, args[0])
+func parseScriptResponse(t *testing.T, args []string) *discoveryv3.DeltaDiscoveryResponse {
+	url := typeURLFor(t, args[0])
 	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, SystemVersionInfo: "push"}
 	for _, a := range args[1:] {
 		if nonce, ok := strings.CutPrefix(a, "nonce="); ok {
@@ -161,7 +161,7 @@ func response(t *testing.T, args []string) *discoveryv3.DeltaDiscoveryResponse {
 	return resp
 }
 
-func (w *walk) printUpdate(u *Update) {
+func (w *scriptRunner) printUpdate(u *Update) {
 	if u == nil {
 		w.printf("nothing to apply")
 		return
@@ -183,7 +183,7 @@ func (w *walk) printUpdate(u *Update) {
 	w.printf("%s", text)
 }
 
-func printRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
+func formatRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
 	text := "send " + ShortType(r.GetTypeUrl())
 	if r.GetNode() != nil {
 		text += " node=" + r.GetNode().GetId()
@@ -212,7 +212,7 @@ func printRequest(r *discoveryv3.DeltaDiscoveryRequest) string {
 	return text
 }
 
-func (w *walk) show(s TypeSnapshot) {
+func (w *scriptRunner) printSnapshot(s TypeSnapshot) {
 	w.printf("attempts %d accepted %d rejected %d unchanged %d nonce %q", s.Attempts, s.Accepted, s.Rejected, s.Unchanged, s.Nonce)
 	for _, e := range s.Entries {
 		text := e.Name + ":"
@@ -226,7 +226,7 @@ func (w *walk) show(s TypeSnapshot) {
 	}
 }
 
-func longType(t *testing.T, short string) string {
+func typeURLFor(t *testing.T, short string) string {
 	for _, p := range pushOrder {
 		if p.short == short {
 			return p.url

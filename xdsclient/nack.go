@@ -11,10 +11,10 @@ import (
 
 const (
 	// maxReason bounds what is said of one field: a reason that quotes a whole resource helps nobody.
-	maxReason = 512
+	maxReasonBytes = 512
 	// maxDetail bounds a NACK. istiod reads requests of up to 4 MiB; a quarter of it names some thousands of resources, and a
 	// larger request would end the stream, again and again.
-	maxDetail = 1 << 20
+	maxErrorDetailBytes = 1 << 20
 )
 
 // errorDetail returns the error_detail of a NACK: Envoy's sentence (for listeners and clusters; the same form for the others),
@@ -22,7 +22,7 @@ const (
 // of pilot_xds_*_reject.
 func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 	noun, separator := ShortType(typeURL), ", "
-	if i := rank(typeURL); i < len(pushOrder) {
+	if i := pushOrderIndex(typeURL); i < len(pushOrder) {
 		noun, separator = pushOrder[i].noun, pushOrder[i].separator
 	}
 	var b strings.Builder
@@ -31,9 +31,9 @@ func errorDetail(typeURL string, rejected []Rejection) *rpcstatus.Status {
 		if i > 0 {
 			b.WriteString(separator)
 		}
-		r.Reason = truncate(r.Reason, maxReason)
+		r.Reason = truncate(r.Reason, maxReasonBytes)
 		text := strings.ToValidUTF8(r.String(), "\uFFFD") // a protobuf string must be UTF-8, or the NACK could not be sent
-		if b.Len()+len(text) > maxDetail {
+		if b.Len()+len(text) > maxErrorDetailBytes {
 			fmt.Fprintf(&b, "and %d more", len(rejected)-i)
 			break
 		}

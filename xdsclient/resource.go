@@ -44,7 +44,7 @@ func ShortType(typeURL string) string {
 }
 
 // rank returns a type's place in a push.
-func rank(typeURL string) int {
+func pushOrderIndex(typeURL string) int {
 	for i, t := range pushOrder {
 		if t.url == typeURL {
 			return i
@@ -65,8 +65,8 @@ type Resource struct {
 	// version before is the same memory as there, so that whoever has kept that version need not read it to see that it is the same.
 	//
 	// Nobody may modify the bytes of either: they belong to all versions that have them, and live as long as any of these.
-	Fields [][]byte
-	block  block // of Fields
+	Fields  [][]byte
+	backing backingBlock // of Fields
 }
 
 // Any returns the resource as an Any: what a config dump echoes.
@@ -110,7 +110,7 @@ func (r Rejection) String() string {
 }
 
 // why is String without the name.
-func (r Rejection) why() string {
+func (r Rejection) details() string {
 	return strings.TrimPrefix(r.String(), r.Name+": ")
 }
 

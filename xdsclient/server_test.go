@@ -27,40 +27,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-const serverName = "istiod.istio-system.svc"
+const testServerName = "istiod.istio-system.svc"
 
 // pki is a CA with one server certificate.
-type pki struct {
-	roots  *x509.CertPool
-	server tls.Certificate
+type testPKI struct {
+	roots      *x509.CertPool
+	serverCert tls.Certificate
 }
 
-func newPKI() *pki {
+func newTestPKI() *testPKI {
 	ca := testpki.NewCA("ca")
 	template := testpki.WorkloadTemplate()
-	template.DNSNames = []string{serverName}
-	return &pki{roots: ca.Pool(), server: ca.Issue(template).TLS()}
+	template.DNSNames = []string{testServerName}
+	return &testPKI{roots: ca.Pool(), serverCert: ca.Issue(template).TLS()}
 }
 
 type deltaStream = discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 
 // scripted is an ADS server whose delta stream is one function.
-type scripted struct {
+type scriptedServer struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	script func(deltaStream) error
 }
 
-func (s *scripted) DeltaAggregatedResources(stream deltaStream) error { return s.script(stream) }
+func (s *scriptedServer) DeltaAggregatedResources(stream deltaStream) error { return s.script(stream) }
 
 // serve runs an ADS server with TLS on a real socket and returns its address and a function that stops it abruptly. addr may be
 // the address of a server that was stopped, or "127.0.0.1:0".
-func serve(t *testing.T, p *pki, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption) (string, func()) {
+func serveADS(t *testing.T, p *testPKI, addr string, ads discoveryv3.AggregatedDiscoveryServiceServer, opts ...grpc.ServerOption) (string, func()) {
 	t.Helper()
 	l, err := net.Listen("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := grpc.NewServer(append(opts, grpc.Creds(credentials.NewServerTLSFromCert(&p.server)))...)
+	server := grpc.NewServer(append(opts, grpc.Creds(credentials.NewServerTLSFromCert(&p.serverCert)))...)
 	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, ads)
 	served := make(chan struct{})
 	go func() {
@@ -82,25 +82,25 @@ func callerMetadata(ctx context.Context, key string) string {
 }
 
 // recorder is a Handler that keeps what is in force. It rejects listeners without an address, and what cannot be decoded.
-type recorder struct {
-	mu      sync.Mutex
-	client  *Client
-	held    map[string]map[string]proto.Message // by type and name
-	updates []string
-	onApply func(*Update)
+type recordingHandler struct {
+	mu       sync.Mutex
+	client   *Client
+	accepted map[string]map[string]proto.Message // by type and name
+	updates  []string
+	onApply  func(*Update)
 }
 
-func (h *recorder) Apply(u *Update) (rejected []Rejection) {
+func (h *recordingHandler) Apply(u *Update) (rejected []Rejection) {
 	if h.onApply != nil {
 		h.onApply(u)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.held == nil {
-		h.held = make(map[string]map[string]proto.Message)
+	if h.accepted == nil {
+		h.accepted = make(map[string]map[string]proto.Message)
 	}
-	if h.held[u.TypeURL] == nil {
-		h.held[u.TypeURL] = make(map[string]proto.Message)
+	if h.accepted[u.TypeURL] == nil {
+		h.accepted[u.TypeURL] = make(map[string]proto.Message)
 	}
 	line := ShortType(u.TypeURL)
 	for _, r := range u.Changed {
@@ -113,25 +113,25 @@ func (h *recorder) Apply(u *Update) (rejected []Rejection) {
 			rejected = append(rejected, r.Reject("address", "missing"))
 			continue
 		}
-		h.held[u.TypeURL][r.Name] = m
+		h.accepted[u.TypeURL][r.Name] = m
 		line += " +" + r.Name
 	}
 	for _, name := range u.Removed {
-		delete(h.held[u.TypeURL], name)
+		delete(h.accepted[u.TypeURL], name)
 		line += " -" + name
 	}
 	h.updates = append(h.updates, line)
 	if u.TypeURL == TypeCluster {
 		var names []string
-		for name, m := range h.held[TypeCluster] {
+		for name, m := range h.accepted[TypeCluster] {
 			if m.(*clusterv3.Cluster).GetType() == clusterv3.Cluster_EDS {
 				names = append(names, name)
 			}
 		}
 		h.client.SetNames(TypeEndpoint, names...)
-		for name := range h.held[TypeEndpoint] {
+		for name := range h.accepted[TypeEndpoint] {
 			if !slices.Contains(names, name) {
-				delete(h.held[TypeEndpoint], name) // the client forgets it as well, and does not say so
+				delete(h.accepted[TypeEndpoint], name) // the client forgets it as well, and does not say so
 			}
 		}
 	}
@@ -139,29 +139,29 @@ func (h *recorder) Apply(u *Update) (rejected []Rejection) {
 }
 
 // names returns what is in force of a type, as the handler knows it.
-func (h *recorder) names(typeURL string) string {
+func (h *recordingHandler) acceptedNames(typeURL string) string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var out []string
-	for name := range h.held[typeURL] {
+	for name := range h.accepted[typeURL] {
 		out = append(out, name)
 	}
 	slices.Sort(out)
 	return strings.Join(out, " ")
 }
 
-func (h *recorder) log() string {
+func (h *recordingHandler) updateLog() string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return strings.Join(h.updates, "\n")
 }
 
 // start runs a client until the test ends. change may alter its Config.
-func start(t *testing.T, p *pki, target string, change func(*Config)) (*Client, *recorder, *logs) {
+func startClient(t *testing.T, p *testPKI, target string, change func(*Config)) (*Client, *recordingHandler, *logBuffer) {
 	t.Helper()
-	lines := &logs{}
+	lines := &logBuffer{}
 	cfg := Config{
-		Target: target, ServerName: serverName,
+		Target: target, ServerName: testServerName,
 		RootCAs:  func() (*x509.CertPool, error) { return p.roots, nil },
 		Node:     &corev3.Node{Id: "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"},
 		Wildcard: []string{TypeCluster, TypeListener},
@@ -171,7 +171,7 @@ func start(t *testing.T, p *pki, target string, change func(*Config)) (*Client, 
 	if change != nil {
 		change(&cfg)
 	}
-	h := &recorder{}
+	h := &recordingHandler{}
 	c, err := New(cfg, h)
 	if err != nil {
 		t.Fatal(err)
@@ -195,24 +195,24 @@ func start(t *testing.T, p *pki, target string, change func(*Config)) (*Client, 
 }
 
 // logs is a log in memory.
-type logs struct {
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (l *logs) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-func (l *logs) count(text string) int {
+func (l *logBuffer) count(text string) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return strings.Count(l.b.String(), text)
 }
 
-func pack(t *testing.T, name string, m proto.Message) *discoveryv3.Resource {
+func packResource(t *testing.T, name string, m proto.Message) *discoveryv3.Resource {
 	t.Helper()
 	a, err := anypb.New(m)
 	if err != nil {
@@ -230,7 +230,7 @@ func edsCluster(name string) *clusterv3.Cluster {
 	}
 }
 
-func listener(name string) *listenerv3.Listener {
+func newListener(name string) *listenerv3.Listener {
 	return &listenerv3.Listener{Name: name, Address: &corev3.Address{Address: &corev3.Address_SocketAddress{
 		SocketAddress: &corev3.SocketAddress{Address: "0.0.0.0", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 15008}},
 	}}}

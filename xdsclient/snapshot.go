@@ -48,47 +48,47 @@ type TypeSnapshot struct {
 }
 
 // typeSnapshot copies a type's state; the empty snapshot if the type was never subscribed.
-func (m *machine) typeSnapshot(typeURL string) TypeSnapshot {
-	s := m.types[typeURL]
+func (m *stateMachine) typeSnapshot(typeURL string) TypeSnapshot {
+	s := m.subsByType[typeURL]
 	if s == nil {
 		return TypeSnapshot{TypeURL: typeURL}
 	}
 	out := TypeSnapshot{
-		TypeURL: typeURL, Wildcard: s.wildcard, Names: sortedNames(s.want), TypeStats: s.stats,
+		TypeURL: typeURL, Wildcard: s.wildcard, Names: sortedNames(s.wanted), TypeStats: s.stats,
 		Entries: make([]Entry, 0, len(s.entries)),
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
 		e := s.entries[name]
-		out.Entries = append(out.Entries, Entry{Name: name, Accepted: s.shown(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
+		out.Entries = append(out.Entries, Entry{Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
 	}
 	return out
 }
 
 // failures returns the entries whose newest version was rejected, in no order.
-func (m *machine) failures(typeURL string) (out []Entry) {
-	s := m.types[typeURL]
+func (m *stateMachine) failures(typeURL string) (out []Entry) {
+	s := m.subsByType[typeURL]
 	if s == nil {
 		return nil
 	}
 	for name, e := range s.entries {
 		if e.failure != nil {
-			out = append(out, Entry{Name: name, Accepted: s.shown(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
+			out = append(out, Entry{Name: name, Accepted: s.withoutDigest(e.accepted), LastUpdated: e.lastUpdated, Failure: e.failure})
 		}
 	}
 	return out
 }
 
 // get returns the resource in force.
-func (m *machine) get(typeURL, name string) (*Resource, bool) {
-	s := m.types[typeURL]
+func (m *stateMachine) get(typeURL, name string) (*Resource, bool) {
+	s := m.subsByType[typeURL]
 	if s == nil || s.entries[name] == nil || s.entries[name].accepted == nil {
 		return nil, false
 	}
-	return s.shown(s.entries[name].accepted), true
+	return s.withoutDigest(s.entries[name].accepted), true
 }
 
 // shown is what others see of a resource that is kept: not the digest.
-func (s *subscription) shown(r *Resource) *Resource {
+func (s *subscription) withoutDigest(r *Resource) *Resource {
 	if r == nil || !s.digestOnly {
 		return r
 	}

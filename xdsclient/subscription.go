@@ -17,21 +17,21 @@ type subscription struct {
 	wildcard   bool
 	digestOnly bool
 
-	want map[string]bool
+	wanted map[string]bool
 
 	// The following are of the present stream.
-	requested bool // the type was asked for
-	answered  bool // and a response came
-	unsaid    bool // what we hold was too much to tell, see maxHolding
-	told      map[string]bool
-	ask, drop map[string]bool
+	requested                  bool // the type was asked for
+	gotResponse                bool // and a response came
+	versionsOmitted            bool // what we hold was too much to tell, see maxHolding
+	knownToServer              map[string]bool
+	toSubscribe, toUnsubscribe map[string]bool
 
-	entries map[string]*entry
+	entries map[string]*cacheEntry
 	stats   TypeStats
 }
 
 // entry is one resource: the version in force, or the last rejected one, or both.
-type entry struct {
+type cacheEntry struct {
 	accepted    *Resource // for digestOnly types its Value is the SHA-256
 	lastUpdated time.Time
 	failure     *Failure
@@ -39,66 +39,66 @@ type entry struct {
 
 func newSubscription(typeURL string) *subscription {
 	return &subscription{
-		typeURL: typeURL,
-		want:    make(map[string]bool),
-		told:    make(map[string]bool),
-		ask:     make(map[string]bool),
-		drop:    make(map[string]bool),
-		entries: make(map[string]*entry),
+		typeURL:       typeURL,
+		wanted:        make(map[string]bool),
+		knownToServer: make(map[string]bool),
+		toSubscribe:   make(map[string]bool),
+		toUnsubscribe: make(map[string]bool),
+		entries:       make(map[string]*cacheEntry),
 	}
 }
 
 // wants tells whether a resource of this name is subscribed.
-func (s *subscription) wants(name string) bool { return s.wildcard || s.want[name] }
+func (s *subscription) isSubscribed(name string) bool { return s.wildcard || s.wanted[name] }
 
 func (s *subscription) add(name string) {
-	if s.want[name] {
+	if s.wanted[name] {
 		return
 	}
-	s.want[name] = true
-	s.ask[name] = true
+	s.wanted[name] = true
+	s.toSubscribe[name] = true
 }
 
 // remove forgets a name and what is held of it. If it is added again before the server was told, it stays in drop as well as in
 // ask: the server must see both, or it would have no reason to send the resource again.
 func (s *subscription) remove(name string) {
-	if !s.want[name] {
+	if !s.wanted[name] {
 		return
 	}
-	delete(s.want, name)
-	delete(s.ask, name)
+	delete(s.wanted, name)
+	delete(s.toSubscribe, name)
 	delete(s.entries, name)
-	if s.told[name] {
-		s.drop[name] = true
+	if s.knownToServer[name] {
+		s.toUnsubscribe[name] = true
 	}
 }
 
-func (s *subscription) beginStream() {
-	s.requested, s.answered, s.unsaid = false, false, false
-	clear(s.told)
-	clear(s.ask)
-	clear(s.drop)
+func (s *subscription) resetStreamState() {
+	s.requested, s.gotResponse, s.versionsOmitted = false, false, false
+	clear(s.knownToServer)
+	clear(s.toSubscribe)
+	clear(s.toUnsubscribe)
 }
 
 // requests takes what the server has to be told.
-func (s *subscription) requests() []*discoveryv3.DeltaDiscoveryRequest {
+func (s *subscription) takeRequests() []*discoveryv3.DeltaDiscoveryRequest {
 	if !s.requested {
-		if !s.wildcard && len(s.want) == 0 {
+		if !s.wildcard && len(s.wanted) == 0 {
 			return nil // a first request without names would subscribe to everything
 		}
 		return []*discoveryv3.DeltaDiscoveryRequest{s.initialRequest()}
 	}
-	if len(s.ask) == 0 && len(s.drop) == 0 {
+	if len(s.toSubscribe) == 0 && len(s.toUnsubscribe) == 0 {
 		return nil
 	}
 	req := &discoveryv3.DeltaDiscoveryRequest{
 		TypeUrl:                  s.typeURL,
-		ResourceNamesSubscribe:   sortedNames(s.ask),
-		ResourceNamesUnsubscribe: sortedNames(s.drop),
+		ResourceNamesSubscribe:   sortedNames(s.toSubscribe),
+		ResourceNamesUnsubscribe: sortedNames(s.toUnsubscribe),
 	}
 	out := []*discoveryv3.DeltaDiscoveryRequest{req}
-	for name := range s.ask {
-		if s.drop[name] {
+	for name := range s.toSubscribe {
+		if s.toUnsubscribe[name] {
 			// Within one request the two would cancel out. Dropping first, in a request of its own, makes the second one a change.
 			first := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesUnsubscribe: req.ResourceNamesUnsubscribe}
 			req.ResourceNamesUnsubscribe = nil
@@ -106,40 +106,40 @@ func (s *subscription) requests() []*discoveryv3.DeltaDiscoveryRequest {
 			break
 		}
 	}
-	for name := range s.drop {
-		delete(s.told, name)
+	for name := range s.toUnsubscribe {
+		delete(s.knownToServer, name)
 	}
-	maps.Copy(s.told, s.ask)
-	clear(s.ask)
-	clear(s.drop)
+	maps.Copy(s.knownToServer, s.toSubscribe)
+	clear(s.toSubscribe)
+	clear(s.toUnsubscribe)
 	return out
 }
 
 // maxHolding bounds the names and versions in a first request. istiod reads requests of up to 4 MiB and would end the stream of a
 // larger one for ever; 100,000 workloads are more than that. Beyond the bound nothing is said to be held, the server sends
 // everything, and what of a wildcard type is not in its first response has vanished.
-const maxHolding = 2 << 20
+const maxInitialVersionsBytes = 2 << 20
 
 // initialRequest is the type's first request on a stream. It says what is held, so that the server can tell what vanished
 // in the meantime, and may leave out what is unchanged. What was rejected and never accepted is not held.
 func (s *subscription) initialRequest() *discoveryv3.DeltaDiscoveryRequest {
-	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesSubscribe: sortedNames(s.want)}
-	holding := make(map[string]string, len(s.entries))
+	req := &discoveryv3.DeltaDiscoveryRequest{TypeUrl: s.typeURL, ResourceNamesSubscribe: sortedNames(s.wanted)}
+	versions := make(map[string]string, len(s.entries))
 	size := 0
 	for name, e := range s.entries {
 		if e.accepted != nil {
-			holding[name] = e.accepted.Version
+			versions[name] = e.accepted.Version
 			size += len(name) + len(e.accepted.Version) + 8 // and the encoding
 		}
 	}
-	s.unsaid = size > maxHolding
-	if !s.unsaid {
-		req.InitialResourceVersions = holding
+	s.versionsOmitted = size > maxInitialVersionsBytes
+	if !s.versionsOmitted {
+		req.InitialResourceVersions = versions
 	}
 	s.requested = true
-	maps.Copy(s.told, s.want)
-	clear(s.ask)
-	clear(s.drop)
+	maps.Copy(s.knownToServer, s.wanted)
+	clear(s.toSubscribe)
+	clear(s.toUnsubscribe)
 	s.stats.Attempts++
 	return req
 }

@@ -12,9 +12,9 @@ import (
 
 const (
 	// largeValue is the size from which on a message is kept by its fields.
-	largeValue = 1 << 20
+	largeValueBytes = 1 << 20
 	// lookAhead is how many fields may have gone at one place before what follows is taken for new.
-	lookAhead = 8
+	fieldLookahead = 8
 )
 
 // Bytes returns the serialised message, which must not be modified. That of a large one is put together at each call.
@@ -35,7 +35,7 @@ func (r *Resource) Len() int {
 }
 
 // is tells whether the message is that value.
-func (r *Resource) is(value []byte) bool {
+func (r *Resource) equalsBytes(value []byte) bool {
 	if r.Fields == nil {
 		return bytes.Equal(r.Value, value)
 	}
@@ -52,10 +52,10 @@ func (r *Resource) is(value []byte) bool {
 }
 
 // keep gives the resource its message: a copy of value, save for the fields that the version in force has as well.
-func (r *Resource) keep(value []byte, inForce *entry) {
-	if len(value) >= largeValue {
-		if inForce != nil && inForce.accepted != nil {
-			r.share(value, inForce.accepted)
+func (r *Resource) setValue(value []byte, cached *cacheEntry) {
+	if len(value) >= largeValueBytes {
+		if cached != nil && cached.accepted != nil {
+			r.shareFields(value, cached.accepted)
 		}
 		if r.Fields == nil {
 			r.copyFields(value)
@@ -67,43 +67,43 @@ func (r *Resource) keep(value []byte, inForce *entry) {
 }
 
 // block is the memory in which the fields of a message lie that was copied as a whole. All of it stays while one of them is in use.
-type block struct {
-	size int
-	in   []bool // for each of Fields, whether it is there
+type backingBlock struct {
+	size       int
+	holdsField []bool // for each of Fields, whether it is there
 }
 
 // copyFields copies a message as a whole, which takes the least memory. What is no message has no fields.
 func (r *Resource) copyFields(value []byte) {
 	var out [][]byte
-	if fields(bytes.Clone(value), func(_ protowire.Number, field, _ []byte) error {
+	if forEachField(bytes.Clone(value), func(_ protowire.Number, field, _ []byte) error {
 		out = append(out, field[:len(field):len(field)])
 		return nil
 	}) == nil {
-		r.Fields, r.block = out, block{len(value), slices.Repeat([]bool{true}, len(out))}
+		r.Fields, r.backing = out, backingBlock{len(value), slices.Repeat([]bool{true}, len(out))}
 	}
 }
 
 // share takes the fields that are in old as well from there, where they mostly are in the same order, and copies each other one by itself.
 // It does nothing if the message is not valid, or if more than half of old's block would be kept for nothing.
-func (r *Resource) share(value []byte, old *Resource) {
+func (r *Resource) shareFields(value []byte, old *Resource) {
 	out, in := make([][]byte, 0, len(old.Fields)+1), make([]bool, 0, len(old.Fields)+1)
 	next, used := 0, 0
-	err := fields(value, func(_ protowire.Number, field, _ []byte) error {
-		ahead := old.Fields[next:min(next+lookAhead, len(old.Fields))]
+	err := forEachField(value, func(_ protowire.Number, field, _ []byte) error {
+		ahead := old.Fields[next:min(next+fieldLookahead, len(old.Fields))]
 		k := slices.IndexFunc(ahead, func(o []byte) bool { return bytes.Equal(o, field) })
 		if k < 0 {
 			out, in = append(out, bytes.Clone(field)), append(in, false)
 			return nil
 		}
 		next += k
-		out, in = append(out, old.Fields[next]), append(in, old.block.in[next])
-		if old.block.in[next] {
+		out, in = append(out, old.Fields[next]), append(in, old.backing.holdsField[next])
+		if old.backing.holdsField[next] {
 			used += len(field)
 		}
 		next++
 		return nil
 	})
-	if err == nil && used > old.block.size/2 {
-		r.Fields, r.block = out, block{old.block.size, in}
+	if err == nil && used > old.backing.size/2 {
+		r.Fields, r.backing = out, backingBlock{old.backing.size, in}
 	}
 }

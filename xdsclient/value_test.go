@@ -10,9 +10,9 @@ import (
 )
 
 // field is one of a large message: its bytes follow from what, its length is n.
-func field(what, n int) []byte {
+func randomField(seed, n int) []byte {
 	b := make([]byte, n)
-	r := rand.New(rand.NewPCG(uint64(what), 1))
+	r := rand.New(rand.NewPCG(uint64(seed), 1))
 	for i := range b {
 		b[i] = byte(r.Uint32())
 	}
@@ -21,51 +21,51 @@ func field(what, n int) []byte {
 
 // Of a large message, what the version before has as well is kept once, and neither version changes when the memory that a message came in
 // is used for others.
-func TestLargeValuesShareWhatTheyHaveInCommon(t *testing.T) {
+func TestLargeValuesShareUnchangedFields(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var parts [][]byte
 	for i := range 800 {
-		parts = append(parts, field(i, 1+i*7%5000))
+		parts = append(parts, randomField(i, 1+i*7%5000))
 	}
 	var versions []*Resource
 	var want [][]byte
-	var last *entry
-	arrival := make([]byte, 4<<20) // where each one comes
+	var last *cacheEntry
+	receiveBuffer := make([]byte, 4<<20) // where each one comes
 	for push := range 30 {
 		if push > 0 { // one comes, one goes, one is replaced, or two change places
 			i, k := r.IntN(len(parts)), r.IntN(len(parts))
 			switch push % 4 {
 			case 0:
-				parts = slices.Insert(parts, i, field(1000+push, 3000))
+				parts = slices.Insert(parts, i, randomField(1000+push, 3000))
 			case 1:
 				parts = slices.Delete(parts, i, i+1)
 			case 2:
-				parts[i] = field(1000+push, 70_000)
+				parts[i] = randomField(1000+push, 70_000)
 			case 3:
 				parts[i], parts[k] = parts[k], parts[i]
 			}
 		}
 		message := bytes.Join(parts, nil)
-		value := arrival[:copy(arrival, message)]
+		value := receiveBuffer[:copy(receiveBuffer, message)]
 		res := &Resource{}
-		res.keep(value, last)
-		clear(arrival)
-		if len(res.Fields) != len(parts) || res.Value != nil || !res.is(message) || res.Len() != len(message) {
+		res.setValue(value, last)
+		clear(receiveBuffer)
+		if len(res.Fields) != len(parts) || res.Value != nil || !res.equalsBytes(message) || res.Len() != len(message) {
 			t.Fatalf("push %d: %d fields of %d", push, len(res.Fields), len(parts))
 		}
 		if last != nil {
-			own := 0
+			copied := 0
 			for _, f := range res.Fields {
 				if !slices.ContainsFunc(last.accepted.Fields, func(o []byte) bool { return &o[0] == &f[0] }) {
-					own += len(f)
+					copied += len(f)
 				}
 			}
 			// Where two change places, what follows the first is out of step, until those that it is compared with are met again.
-			if own > 80_000 && push%4 != 3 {
-				t.Errorf("push %d: %d bytes are copied", push, own)
+			if copied > 80_000 && push%4 != 3 {
+				t.Errorf("push %d: %d bytes are copied", push, copied)
 			}
 		}
-		versions, want, last = append(versions, res), append(want, message), &entry{accepted: res}
+		versions, want, last = append(versions, res), append(want, message), &cacheEntry{accepted: res}
 	}
 	for i, v := range versions {
 		if !bytes.Equal(v.Bytes(), want[i]) {
@@ -73,24 +73,24 @@ func TestLargeValuesShareWhatTheyHaveInCommon(t *testing.T) {
 		}
 	}
 	// When less than half of what came at first is left, all is copied anew, so that no more than that is kept for nothing.
-	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), field(9999, 2<<20)), nil)
+	rest := bytes.Join(append(slices.Clone(parts[:len(parts)*2/5]), randomField(9999, 2<<20)), nil)
 	res := &Resource{}
-	if res.keep(rest, last); !res.is(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] || res.block.size != len(rest) {
+	if res.setValue(rest, last); !res.equalsBytes(rest) || &res.Fields[0][0] == &last.accepted.Fields[0][0] || res.backing.size != len(rest) {
 		t.Error("what has gone is kept by what has stayed")
 	}
-	if versions[0].is(want[1]) || versions[0].is(append([]byte{1}, want[0][1:]...)) || !versions[0].is(want[0]) {
+	if versions[0].equalsBytes(want[1]) || versions[0].equalsBytes(append([]byte{1}, want[0][1:]...)) || !versions[0].equalsBytes(want[0]) {
 		t.Error("a message is taken for another")
 	}
 }
 
 // What is no message is kept as it came, for whoever refuses it to see; and so is a small one.
-func TestOtherValuesAreCopied(t *testing.T) {
-	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeValue), field(1, 100), {}} {
+func TestSmallAndInvalidValuesAreCopied(t *testing.T) {
+	for _, value := range [][]byte{bytes.Repeat([]byte{0xff}, largeValueBytes), randomField(1, 100), {}} {
 		want := bytes.Clone(value)
 		r := &Resource{}
-		r.keep(value, nil)
+		r.setValue(value, nil)
 		clear(value)
-		if r.Fields != nil || !bytes.Equal(r.Value, want) || !r.is(want) || r.Len() != len(want) {
+		if r.Fields != nil || !bytes.Equal(r.Value, want) || !r.equalsBytes(want) || r.Len() != len(want) {
 			t.Errorf("of %d bytes, %d are kept, in %d fields", len(want), len(r.Value), len(r.Fields))
 		}
 	}

@@ -47,11 +47,11 @@ func Run(t *testing.T, dir, table string) {
 	if len(set.Policies) == 0 {
 		t.Fatalf("no AuthorizationPolicy found in %s", dir)
 	}
-	paths, err := manifest.Normalization(set.PathNormalization())
+	paths, err := manifest.ParseNormalization(set.PathNormalization())
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Against{Set: set, Paths: paths}
+	against := policytest.Environment{Set: set, PathOptions: paths}
 	result, err := against.Run(cases)
 	if err != nil {
 		t.Fatal(err)
@@ -69,6 +69,6 @@ func Run(t *testing.T, dir, table string) {
 	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
 		"combined with one of its \"to\" entries", c.Hit, c.Alternatives, c.Percent())
 	for _, missed := range c.Missed {
-		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.Index].At(missed.Field), missed.Policy, missed.Part)
+		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.PolicyIndex].PlaceOf(missed.Field), missed.Policy, missed.Part)
 	}
 }

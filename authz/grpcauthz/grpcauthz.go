@@ -78,7 +78,7 @@ func StreamServerInterceptor(source Source) grpc.StreamServerInterceptor {
 // UnaryServerInterceptor lets pass the unary calls that the policies allow.
 func (o Options) UnaryServerInterceptor(source Source) grpc.UnaryServerInterceptor {
 	return func(ctx context.Context, request any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-		if err := o.decide(ctx, source, info.FullMethod); err != nil {
+		if err := o.authorize(ctx, source, info.FullMethod); err != nil {
 			return nil, err
 		}
 		return handler(ctx, request)
@@ -88,7 +88,7 @@ func (o Options) UnaryServerInterceptor(source Source) grpc.UnaryServerIntercept
 // StreamServerInterceptor lets pass the streams that the policies allow.
 func (o Options) StreamServerInterceptor(source Source) grpc.StreamServerInterceptor {
 	return func(server any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-		if err := o.decide(stream.Context(), source, info.FullMethod); err != nil {
+		if err := o.authorize(stream.Context(), source, info.FullMethod); err != nil {
 			return err
 		}
 		return handler(server, stream)
@@ -106,7 +106,7 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 		return nil, fmt.Errorf("ambiguous gRPC method %q: another server could interpret it as a different method", method)
 	}
 	lines, _ := metadata.FromIncomingContext(ctx)
-	r := &authz.Request{HTTP: true, Method: "POST", Scheme: "http", Path: method, PathNormalized: true, Headers: headers(lines)}
+	r := &authz.Request{HTTP: true, Method: "POST", Scheme: "http", Path: method, PathNormalized: true, Headers: metadataHeaders(lines)}
 	if hosts := lines[":authority"]; len(hosts) == 1 {
 		r.Authority = hosts[0]
 	} else {
@@ -116,14 +116,14 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 	if client, ok := peer.FromContext(ctx); ok {
 		if info, ok := client.AuthInfo.(credentials.TLSInfo); ok {
 			var err error
-			if identity, err = guard.Identity(&info.State); err != nil && o.Identity == nil {
+			if identity, err = guard.VerifiedIdentity(&info.State); err != nil && o.Identity == nil {
 				return nil, err
 			}
 			r.Scheme, r.ServerName = "https", strings.ToLower(info.State.ServerName)
 		}
-		from := address(client.Addr).Addr()
+		from := toAddrPort(client.Addr).Addr()
 		r.SourceIP, r.DirectRemoteIP, r.RemoteIP = from, from, from
-		r.Destination = address(client.LocalAddr)
+		r.Destination = toAddrPort(client.LocalAddr)
 		if o.Port != 0 && r.Destination.IsValid() {
 			r.Destination = netip.AddrPortFrom(r.Destination.Addr(), o.Port)
 		}
@@ -134,7 +134,7 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 			return nil, err
 		}
 		if identity != "" {
-			if err := guard.Valid(identity); err != nil {
+			if err := guard.ValidateSPIFFEID(identity); err != nil {
 				return nil, err
 			}
 		}
@@ -145,7 +145,7 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 		if err != nil {
 			return nil, err
 		}
-		if r.Metadata, err = guard.Claims(claims); err != nil {
+		if r.Metadata, err = guard.ClaimsMetadata(claims); err != nil {
 			return nil, err
 		}
 	}
@@ -153,9 +153,9 @@ func (o Options) Request(ctx context.Context, method string) (*authz.Request, er
 }
 
 // decide returns the error that a refused client gets.
-func (o *Options) decide(ctx context.Context, source Source, method string) error {
+func (o *Options) authorize(ctx context.Context, source Source, method string) error {
 	r, err := o.Request(ctx, method)
-	verdict := guard.Verdict{}
+	verdict := guard.Decision{}
 	if err != nil {
 		verdict.Reason = err.Error()
 	} else {
@@ -172,29 +172,29 @@ func (o *Options) decide(ctx context.Context, source Source, method string) erro
 	if log == nil {
 		log = slog.Default()
 	}
-	from, host, who := "", "", ""
+	from, host, identity := "", "", ""
 	if client, ok := peer.FromContext(ctx); ok && client.Addr != nil {
 		from = client.Addr.String()
-		if info, ok := client.AuthInfo.(credentials.TLSInfo); ok && o.Identity == nil && guard.Unverified(&info.State) {
+		if info, ok := client.AuthInfo.(credentials.TLSInfo); ok && o.Identity == nil && guard.HasUnverifiedCert(&info.State) {
 			verdict.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
 		}
 	}
 	if r != nil {
 		host = r.Authority
-		if id, ok := r.FilterState.(guard.Peer); ok {
-			who = string(id)
+		if id, ok := r.FilterState.(guard.PeerState); ok {
+			identity = string(id)
 		}
 	}
 	log.LogAttrs(ctx, slog.LevelInfo, verdict.Message(), slog.String("request", "POST "+method), slog.String("host", host),
-		slog.String("source", who), slog.String("address", from), slog.String("policy", verdict.Policy), slog.String("reason", verdict.Reason))
+		slog.String("source", identity), slog.String("address", from), slog.String("policy", verdict.Policy), slog.String("reason", verdict.Reason))
 	if verdict.Allowed {
 		return nil
 	}
-	return status.Error(codes.PermissionDenied, guard.Refused)
+	return status.Error(codes.PermissionDenied, guard.DeniedMessage)
 }
 
 // address is that of a TCP connection; any other is not known.
-func address(a net.Addr) netip.AddrPort {
+func toAddrPort(a net.Addr) netip.AddrPort {
 	if a == nil {
 		return netip.AddrPort{}
 	}
@@ -206,10 +206,10 @@ func address(a net.Addr) netip.AddrPort {
 }
 
 // headers are metadata, which has names in lower case, and binary values decoded.
-type headers metadata.MD
+type metadataHeaders metadata.MD
 
 // Header implements authz.Headers.
-func (h headers) Header(name string, i int) (string, bool) {
+func (h metadataHeaders) Header(name string, i int) (string, bool) {
 	lines := h[name]
 	if i >= len(lines) {
 		return "", false

@@ -26,9 +26,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-const web = "spiffe://cluster.local/ns/web/sa/front"
+const webIdentity = "spiffe://cluster.local/ns/web/sa/front"
 
-func policy(t *testing.T, spec string) authz.Chain {
+func loadPolicy(t *testing.T, spec string) authz.Chain {
 	t.Helper()
 	chain, err := policyfile.Options{FS: fstest.MapFS{"p.yaml": {Data: []byte("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: p, namespace: shop}\nspec: " + spec)}}}.Load("p.yaml")
 	if err != nil {
@@ -38,25 +38,25 @@ func policy(t *testing.T, spec string) authz.Chain {
 }
 
 // logged is a log that can be read while a server writes it.
-type logged struct {
+type syncLogBuffer struct {
 	mu   sync.Mutex
 	text strings.Builder
 }
 
-func (l *logged) Write(p []byte) (int, error) {
+func (l *syncLogBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.Write(p)
 }
 
-func (l *logged) String() string {
+func (l *syncLogBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.text.String()
 }
 
 // serve starts a health service with guards, and returns its address.
-func serve(t *testing.T, creds credentials.TransportCredentials, source grpcauthz.Source, log io.Writer) string {
+func startServer(t *testing.T, creds credentials.TransportCredentials, source grpcauthz.Source, log io.Writer) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -82,21 +82,21 @@ func dial(t *testing.T, address string, creds credentials.TransportCredentials) 
 }
 
 // Both kinds of call are decided by method, identity and metadata, and the client is not told why.
-func TestCalls(t *testing.T) {
+func TestUnaryAndStreamCallsAreAuthorized(t *testing.T) {
 	ca := testpki.NewCA("test")
-	chain := policy(t, `{rules: [
+	chain := loadPolicy(t, `{rules: [
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]},
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Watch]}}], when: [{key: "request.headers[x-team]", values: [ops]}]}]}`)
-	var log logged
-	at := serve(t, credentials.NewTLS(ca.ServerConfig()), chain, &log)
+	var log syncLogBuffer
+	at := startServer(t, credentials.NewTLS(ca.ServerConfig()), chain, &log)
 	for _, c := range []struct {
 		name         string
 		config       *tls.Config
 		team         string
 		check, watch codes.Code
 	}{
-		{"web", ca.ClientConfig(web), "", codes.OK, codes.PermissionDenied},
-		{"web of team ops", ca.ClientConfig(web), "ops", codes.OK, codes.OK},
+		{"web", ca.ClientConfig(webIdentity), "", codes.OK, codes.PermissionDenied},
+		{"web of team ops", ca.ClientConfig(webIdentity), "ops", codes.OK, codes.OK},
 		{"another namespace", ca.ClientConfig("spiffe://cluster.local/ns/x/sa/web"), "ops", codes.PermissionDenied, codes.PermissionDenied},
 		{"nobody", ca.ClientConfig(), "ops", codes.PermissionDenied, codes.PermissionDenied},
 	} {
@@ -120,12 +120,12 @@ func TestCalls(t *testing.T) {
 }
 
 // The log names who was refused.
-func TestWhoWasRefused(t *testing.T) {
+func TestDenialLogNamesClient(t *testing.T) {
 	ca := testpki.NewCA("test")
-	var log logged
-	at := serve(t, credentials.NewTLS(ca.ServerConfig()), policy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
-	_, err := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(ca.ClientConfig(web)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
-	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+web) || !strings.Contains(log.String(), "address=127.0.0.1:") {
+	var log syncLogBuffer
+	at := startServer(t, credentials.NewTLS(ca.ServerConfig()), loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
+	_, err := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(ca.ClientConfig(webIdentity)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
+	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+webIdentity) || !strings.Contains(log.String(), "address=127.0.0.1:") {
 		t.Errorf("%v; log %s", err, log.String())
 	}
 }
@@ -138,15 +138,15 @@ func TestFailsClosed(t *testing.T) {
 		want   codes.Code
 		log    string
 	}{
-		{"no identity is asked for", policy(t, `{rules: [{to: [{operation: {methods: [POST]}}]}]}`), codes.OK, ""},
-		{"others are excluded", policy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
-		{"others are denied", policy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
+		{"no identity is asked for", loadPolicy(t, `{rules: [{to: [{operation: {methods: [POST]}}]}]}`), codes.OK, ""},
+		{"others are excluded", loadPolicy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
+		{"others are denied", loadPolicy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
 		{"an empty chain", authz.Chain{}, codes.PermissionDenied, "no policies are loaded"},
 		{"no source", nil, codes.PermissionDenied, "no policies are loaded"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			var log logged
-			conn := dial(t, serve(t, insecure.NewCredentials(), c.source, &log), insecure.NewCredentials())
+			var log syncLogBuffer
+			conn := dial(t, startServer(t, insecure.NewCredentials(), c.source, &log), insecure.NewCredentials())
 			_, err := healthpb.NewHealthClient(conn).Check(context.Background(), &healthpb.HealthCheckRequest{})
 			if status.Code(err) != c.want || !strings.Contains(log.String(), c.log) {
 				t.Errorf("%v, want %v; log %s", err, c.want, log.String())
@@ -157,8 +157,8 @@ func TestFailsClosed(t *testing.T) {
 
 // gRPC serves a method without the slash at its start as if it had one, and a handler of unknown services may pass on what the next server reads as another
 // method. A DENY of its path must not be dodged so.
-func TestMethodInOtherWords(t *testing.T) {
-	conn := dial(t, serve(t, insecure.NewCredentials(), policy(t, `{action: DENY, rules: [{to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]}]}`), io.Discard), insecure.NewCredentials())
+func TestAlternateMethodSpellingsAreDenied(t *testing.T) {
+	conn := dial(t, startServer(t, insecure.NewCredentials(), loadPolicy(t, `{action: DENY, rules: [{to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]}]}`), io.Discard), insecure.NewCredentials())
 	for _, method := range []string{"/grpc.health.v1.Health/Check", "grpc.health.v1.Health/Check", "/x/../grpc.health.v1.Health/Check", "//grpc.health.v1.Health/Check",
 		"/grpc.health.v1.Health%2FCheck", "/grpc.health.v1.Health/Check?x", "/grpc.health.v1.Health/Check;x"} {
 		if err := conn.Invoke(context.Background(), method, &healthpb.HealthCheckRequest{}, &healthpb.HealthCheckResponse{}); status.Code(err) != codes.PermissionDenied && status.Code(err) != codes.Unimplemented {

@@ -25,10 +25,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
 )
 
-const method = "/shop.Cart/Add"
+const cartAddMethod = "/shop.Cart/Add"
 
 // from is the context of a call from a client, with metadata as names and values in turn.
-func from(client *peer.Peer, lines ...string) context.Context {
+func incomingContext(client *peer.Peer, lines ...string) context.Context {
 	ctx := metadata.NewIncomingContext(context.Background(), metadata.Pairs(append([]string{":authority", "shop.example:443"}, lines...)...))
 	if client != nil {
 		ctx = peer.NewContext(ctx, client)
@@ -37,7 +37,7 @@ func from(client *peer.Peer, lines ...string) context.Context {
 }
 
 // tcp is a client of 10.0.0.1 that has connected to port 8443, with the state of its TLS if it has any.
-func tcp(state *tls.ConnectionState) *peer.Peer {
+func tcpPeer(state *tls.ConnectionState) *peer.Peer {
 	p := &peer.Peer{Addr: &net.TCPAddr{IP: net.ParseIP("10.0.0.1"), Port: 4000}, LocalAddr: &net.TCPAddr{IP: net.ParseIP("::ffff:10.0.0.2"), Port: 8443}}
 	if state != nil {
 		p.AuthInfo = credentials.TLSInfo{State: *state}
@@ -46,19 +46,19 @@ func tcp(state *tls.ConnectionState) *peer.Peer {
 }
 
 // What policies see of a call.
-func TestCallAsPoliciesSeeIt(t *testing.T) {
+func TestRequestAttributes(t *testing.T) {
 	claims := func(context.Context) (map[string]any, error) { return map[string]any{"iss": "me"}, nil }
-	r, err := grpcauthz.Options{Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return web, nil }}.
-		Request(from(tcp(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team", "dev", "x-bin", "\x00\xff"), method)
+	r, err := grpcauthz.Options{Port: 443, Claims: claims, Identity: func(context.Context) (string, error) { return webIdentity, nil }}.
+		Request(incomingContext(tcpPeer(&tls.ConnectionState{ServerName: "Shop.Example"}), "x-team", "ops", "x-team", "dev", "x-bin", "\x00\xff"), cartAddMethod)
 	if err != nil {
 		t.Fatal(err)
 	}
 	client := netip.MustParseAddr("10.0.0.1")
-	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != method || !r.PathNormalized || r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
+	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != cartAddMethod || !r.PathNormalized || r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
 		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client || r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
 		t.Errorf("%+v", r)
 	}
-	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != web {
+	if id, ok := r.FilterState.FilterState(authz.PeerPrincipal); !ok || id != webIdentity {
 		t.Errorf("identity %q", id)
 	}
 	for i, want := range []string{"ops", "dev", ""} {
@@ -74,28 +74,28 @@ func TestCallAsPoliciesSeeIt(t *testing.T) {
 	}
 
 	// What is not known stays empty, so that policy about it fails closed.
-	for what, client := range map[string]*peer.Peer{
+	for name, client := range map[string]*peer.Peer{
 		"nobody": nil, "no addresses": {}, "a Unix socket": {Addr: &net.UnixAddr{Name: "@", Net: "unix"}, LocalAddr: &net.UnixAddr{Name: "/s", Net: "unix"}},
 	} {
-		r, err := grpcauthz.Options{Port: 443}.Request(from(client), method)
+		r, err := grpcauthz.Options{Port: 443}.Request(incomingContext(client), cartAddMethod)
 		if err != nil || r.SourceIP.IsValid() || r.RemoteIP.IsValid() || r.Destination.IsValid() || r.Scheme != "http" || r.Metadata != nil {
-			t.Errorf("%s: %+v, %v", what, r, err)
+			t.Errorf("%s: %+v, %v", name, r, err)
 		}
 	}
-	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method); err != nil || r.Destination.Port() != 8443 {
+	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod); err != nil || r.Destination.Port() != 8443 {
 		t.Errorf("the port that was connected to: %+v %v", r, err)
 	}
 }
 
 // gRPC takes a method without its slash for the same one, and a rule about the path would not.
-func TestMethodWithoutASlash(t *testing.T) {
-	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method[1:]); err == nil || err.Error() != "the gRPC method does not start with a slash" {
+func TestMethodWithoutSlashIsRejected(t *testing.T) {
+	if r, err := (grpcauthz.Options{}).Request(incomingContext(tcpPeer(nil)), cartAddMethod[1:]); err == nil || err.Error() != "the gRPC method does not start with a slash" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
 
 // Calls that have no certain meaning, and programs that fail to say who calls, are refused; the log says why, and the client does not hear it.
-func TestRefusedBeforePolicy(t *testing.T) {
+func TestInvalidCallsAreDeniedBeforeEvaluation(t *testing.T) {
 	failed := errors.New("the directory is down")
 	identity := func(id string, err error) func(context.Context) (string, error) {
 		return func(context.Context) (string, error) { return id, err }
@@ -104,36 +104,36 @@ func TestRefusedBeforePolicy(t *testing.T) {
 	both := &x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "td", Path: "/a"}, {Scheme: "spiffe", Host: "td", Path: "/b"}}}
 	two := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{both}, VerifiedChains: [][]*x509.Certificate{{both}}}
 	for _, c := range []struct {
-		what string
-		o    grpcauthz.Options
-		ctx  context.Context
-		why  string // "" for a call that policy lets pass
+		name       string
+		o          grpcauthz.Options
+		ctx        context.Context
+		wantReason string // "" for a call that policy lets pass
 	}{
-		{what: "a good one", ctx: from(tcp(nil))},
-		{what: "no host", ctx: context.Background(), why: "must have exactly one host"},
-		{what: "two hosts", ctx: from(nil, ":authority", "other.example"), why: "must have exactly one host"},
-		{what: "an identity", o: grpcauthz.Options{Identity: identity(web, nil)}, ctx: from(tcp(nil))},
-		{what: "nobody", o: grpcauthz.Options{Identity: identity("", nil)}, ctx: from(tcp(nil))},
-		{what: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)}, ctx: from(tcp(nil)), why: "front"},
-		{what: "no answer about the identity", o: grpcauthz.Options{Identity: identity(web, failed)}, ctx: from(tcp(nil)), why: failed.Error()},
-		{what: "an identity beside a certificate that nobody verified", o: grpcauthz.Options{Identity: identity(web, nil)}, ctx: from(tcp(unverified))},
-		{what: "a certificate of two identities", ctx: from(tcp(two)), why: "2 SPIFFE IDs"},
-		{what: "claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil }}, ctx: from(tcp(nil))},
-		{what: "claims that are none", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }}, ctx: from(tcp(nil)), why: "claim"},
-		{what: "no answer about claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return nil, failed }}, ctx: from(tcp(nil)), why: failed.Error()},
+		{name: "a good one", ctx: incomingContext(tcpPeer(nil))},
+		{name: "no host", ctx: context.Background(), wantReason: "must have exactly one host"},
+		{name: "two hosts", ctx: incomingContext(nil, ":authority", "other.example"), wantReason: "must have exactly one host"},
+		{name: "an identity", o: grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(nil))},
+		{name: "nobody", o: grpcauthz.Options{Identity: identity("", nil)}, ctx: incomingContext(tcpPeer(nil))},
+		{name: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)}, ctx: incomingContext(tcpPeer(nil)), wantReason: "front"},
+		{name: "no answer about the identity", o: grpcauthz.Options{Identity: identity(webIdentity, failed)}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error()},
+		{name: "an identity beside a certificate that nobody verified", o: grpcauthz.Options{Identity: identity(webIdentity, nil)}, ctx: incomingContext(tcpPeer(unverified))},
+		{name: "a certificate of two identities", ctx: incomingContext(tcpPeer(two)), wantReason: "2 SPIFFE IDs"},
+		{name: "claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil }}, ctx: incomingContext(tcpPeer(nil))},
+		{name: "claims that are none", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }}, ctx: incomingContext(tcpPeer(nil)), wantReason: "claim"},
+		{name: "no answer about claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return nil, failed }}, ctx: incomingContext(tcpPeer(nil)), wantReason: failed.Error()},
 	} {
-		t.Run(c.what, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			var log bytes.Buffer
 			c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
 			served := false
-			_, err := c.o.UnaryServerInterceptor(policy(t, `{rules: [{}]}`))(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: method}, func(context.Context, any) (any, error) {
+			_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{rules: [{}]}`))(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, func(context.Context, any) (any, error) {
 				served = true
 				return nil, nil //nolint:nilnil // nobody looks at it
 			})
-			if served != (c.why == "") || served != (err == nil) {
+			if served != (c.wantReason == "") || served != (err == nil) {
 				t.Fatalf("served: %t, %v", served, err)
 			}
-			if err != nil && (status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" || !strings.Contains(log.String(), c.why)) {
+			if err != nil && (status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" || !strings.Contains(log.String(), c.wantReason)) {
 				t.Errorf("%v; log %s", err, log.String())
 			}
 		})
@@ -141,22 +141,22 @@ func TestRefusedBeforePolicy(t *testing.T) {
 }
 
 // A refusal names host and client, and says what may have been forgotten.
-func TestWhatTheLogSaysOfACall(t *testing.T) {
+func TestDenialLogContents(t *testing.T) {
 	var log bytes.Buffer
 	before := slog.Default()
 	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
 	defer slog.SetDefault(before)
-	refuse := grpcauthz.UnaryServerInterceptor(policy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`))
-	unverified := tcp(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}})
+	intercept := grpcauthz.UnaryServerInterceptor(loadPolicy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`))
+	unverified := tcpPeer(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}})
 	for _, c := range []struct {
 		ctx  context.Context
 		want []string
 	}{
-		{from(tcp(nil)), []string{`request="POST /shop.Cart/Add"`, "host=shop.example:443", "address=10.0.0.1:4000"}},
-		{from(unverified), []string{"not verified by crypto/tls: see Options.Identity"}},
+		{incomingContext(tcpPeer(nil)), []string{`request="POST /shop.Cart/Add"`, "host=shop.example:443", "address=10.0.0.1:4000"}},
+		{incomingContext(unverified), []string{"not verified by crypto/tls: see Options.Identity"}},
 	} {
 		log.Reset()
-		if _, err := refuse(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: method}, nil); status.Code(err) != codes.PermissionDenied {
+		if _, err := intercept(c.ctx, nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil); status.Code(err) != codes.PermissionDenied {
 			t.Fatal(err)
 		}
 		for _, want := range c.want {
@@ -168,21 +168,21 @@ func TestWhatTheLogSaysOfACall(t *testing.T) {
 }
 
 // The log does not point to Options.Identity where that is not what is missing.
-func TestNoHintWithoutCause(t *testing.T) {
+func TestIdentityHintOnlyWhenRelevant(t *testing.T) {
 	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
-	for what, c := range map[string]struct {
+	for name, c := range map[string]struct {
 		o     grpcauthz.Options
 		state *tls.ConnectionState
 	}{
 		"no TLS":         {},
 		"no certificate": {state: &tls.ConnectionState{}},
-		"it is set":      {grpcauthz.Options{Identity: func(context.Context) (string, error) { return web, nil }}, unverified},
+		"it is set":      {grpcauthz.Options{Identity: func(context.Context) (string, error) { return webIdentity, nil }}, unverified},
 	} {
 		var log bytes.Buffer
 		c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
-		_, err := c.o.UnaryServerInterceptor(policy(t, `{}`))(from(tcp(c.state)), nil, &grpc.UnaryServerInfo{FullMethod: method}, nil)
+		_, err := c.o.UnaryServerInterceptor(loadPolicy(t, `{}`))(incomingContext(tcpPeer(c.state)), nil, &grpc.UnaryServerInfo{FullMethod: cartAddMethod}, nil)
 		if status.Code(err) != codes.PermissionDenied || strings.Contains(log.String(), "Options.Identity") {
-			t.Errorf("%s: %v; log %s", what, err, log.String())
+			t.Errorf("%s: %v; log %s", name, err, log.String())
 		}
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
-var files = fstest.MapFS{"policies/cart.yaml": {Data: []byte(`
+var policyFiles = fstest.MapFS{"policies/cart.yaml": {Data: []byte(`
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
@@ -23,7 +23,7 @@ spec:
 
 // A server that answers what the policies allow.
 func ExampleMiddleware() {
-	policies, err := policyfile.Options{FS: files}.Load("policies")
+	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -44,7 +44,7 @@ func ExampleMiddleware() {
 
 // The reason of a refusal is for the log.
 func ExampleOptions_Middleware() {
-	policies, err := policyfile.Options{FS: files}.Load("policies")
+	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -63,7 +63,7 @@ func ExampleOptions_Middleware() {
 
 // The adapter alone, to find out why.
 func ExampleOptions_Request() {
-	policies, err := policyfile.Options{FS: files}.Load("policies")
+	policies, err := policyfile.Options{FS: policyFiles}.Load("policies")
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -75,27 +75,27 @@ func Middleware(next http.Handler, source Source) http.Handler {
 // Middleware lets pass to next what the policies allow. Everything else is answered here, with 403, or with 400 if the request has no certain meaning.
 func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		read, err := o.read(r)
+		read, err := o.parseRequest(r)
 		if err != nil {
-			o.refuse(w, r, err.status, guard.Verdict{Reason: err.Error()})
+			o.sendDenial(w, r, err.status, guard.Decision{Reason: err.Error()})
 			return
 		}
 		var chain authz.Chain
 		if source != nil {
 			chain = source.Current()
 		}
-		v := guard.Decide(chain, read.questions()...)
+		v := guard.Decide(chain, read.requestsToAuthorize()...)
 		if v.DryRun {
 			o.logDenial(r, v)
 		}
 		if !v.Allowed {
-			if o.Identity == nil && guard.Unverified(r.TLS) {
+			if o.Identity == nil && guard.HasUnverifiedCert(r.TLS) {
 				v.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
 			}
-			o.refuse(w, r, http.StatusForbidden, v)
+			o.sendDenial(w, r, http.StatusForbidden, v)
 			return
 		}
-		next.ServeHTTP(w, read.forward)
+		next.ServeHTTP(w, read.forwardRequest)
 	})
 }
 
@@ -105,26 +105,26 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 // It does not say of a path that leads elsewhere in another reading, as /a%2Fb to /a/b, that policy has to allow both, which [Options.Middleware] asks
 // for. And r keeps the path that it has.
 func (o Options) Request(r *http.Request) (*authz.Request, error) {
-	read, err := o.read(r)
+	read, err := o.parseRequest(r)
 	if err != nil {
 		return nil, err
 	}
-	return read.policy, nil
+	return read.attributes, nil
 }
 
-func (o *Options) logDenial(r *http.Request, v guard.Verdict) {
+func (o *Options) logDenial(r *http.Request, v guard.Decision) {
 	log := o.Log
 	if log == nil {
 		log = slog.Default()
 	}
-	source, _ := o.identity(r) // what is wrong with it is the reason
+	source, _ := o.clientIdentity(r) // what is wrong with it is the reason
 	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()), slog.String("host", r.Host),
 		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy), slog.String("reason", v.Reason))
 }
 
-func (o *Options) refuse(w http.ResponseWriter, r *http.Request, status int, v guard.Verdict) {
+func (o *Options) sendDenial(w http.ResponseWriter, r *http.Request, status int, v guard.Decision) {
 	o.logDenial(r, v)
-	text := guard.Refused
+	text := guard.DeniedMessage
 	if status == http.StatusBadRequest {
 		text = http.StatusText(status)
 	}

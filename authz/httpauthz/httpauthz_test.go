@@ -25,12 +25,12 @@ import (
 )
 
 const (
-	web  = "spiffe://cluster.local/ns/web/sa/front"
-	evil = "spiffe://cluster.local/ns/evil/sa/x"
+	webIdentity  = "spiffe://cluster.local/ns/web/sa/front"
+	evilIdentity = "spiffe://cluster.local/ns/evil/sa/x"
 )
 
 // policies has one ALLOW or DENY policy for each rule, which is written "ALLOW: {…}".
-func policies(t testing.TB, rules ...string) authz.Chain {
+func loadPolicies(t testing.TB, rules ...string) authz.Chain {
 	t.Helper()
 	var b strings.Builder
 	for i, r := range rules {
@@ -45,18 +45,18 @@ func policies(t testing.TB, rules ...string) authz.Chain {
 }
 
 // logged is a log that can be read while a server writes it.
-type logged struct {
+type syncLogBuffer struct {
 	mu sync.Mutex
 	bytes.Buffer
 }
 
-func (l *logged) Write(p []byte) (int, error) {
+func (l *syncLogBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.Buffer.Write(p)
 }
 
-func (l *logged) take() string {
+func (l *syncLogBuffer) drain() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.Reset()
@@ -64,14 +64,14 @@ func (l *logged) take() string {
 }
 
 // seen says which path the handler behind the guard would route by.
-var seen = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path, " ", r.RequestURI) })
+var echoPathHandler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path, " ", r.RequestURI) })
 
 // serve starts a guarded TLS server.
-func serve(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source) (*httptest.Server, *logged) {
+func startServer(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source) (*httptest.Server, *syncLogBuffer) {
 	t.Helper()
-	log := &logged{}
+	log := &syncLogBuffer{}
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
-	s := httptest.NewUnstartedServer(o.Middleware(seen, source))
+	s := httptest.NewUnstartedServer(o.Middleware(echoPathHandler, source))
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
 	if ca != nil {
 		s.TLS = ca.ServerConfig()
@@ -84,7 +84,7 @@ func serve(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source ht
 }
 
 // get asks as a client with the identities, and returns status and body.
-func get(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
+func sendRequestAs(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
 	t.Helper()
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(uris...), DisableKeepAlives: true}}
 	request, err := http.NewRequestWithContext(context.Background(), method, target, nil)
@@ -104,7 +104,7 @@ func get(t testing.TB, ca *testpki.Certificate, method, target string, uris ...s
 }
 
 // Who the client is comes from its certificate. One without may be anybody.
-func TestIdentity(t *testing.T) {
+func TestIdentityFromCertificate(t *testing.T) {
 	ca := testpki.NewCA("test")
 	for _, c := range []struct {
 		policy string
@@ -112,22 +112,22 @@ func TestIdentity(t *testing.T) {
 		want   int
 		log    string // a part of it
 	}{
-		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{web}, 200, ""},
-		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evil}, 403, `source principal is \"cluster.local/ns/evil/sa/x\", expected namespace \"web\"`},
+		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{webIdentity}, 200, ""},
+		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evilIdentity}, 403, `source principal is \"cluster.local/ns/evil/sa/x\", expected namespace \"web\"`},
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, nil, 403, "source principal is"},
-		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, []string{web}, 200, ""},
+		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, []string{webIdentity}, 200, ""},
 		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, nil, 403, "source principal is unknown"},
-		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{web}, 200, ""},
-		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{evil}, 403, "policy=shop/p0"},
+		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{webIdentity}, 200, ""},
+		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{evilIdentity}, 403, "policy=shop/p0"},
 		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, nil, 403, "source principal is unknown"},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, nil, 200, ""},
-		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{web, evil}, 403, "2 SPIFFE IDs"},
+		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{webIdentity, evilIdentity}, 403, "2 SPIFFE IDs"},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"https://web.example"}, 200, ""},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"spiffe://cluster.local/ns/web/../evil"}, 403, "not a valid SPIFFE ID"},
 	} {
-		s, log := serve(t, ca, httpauthz.Options{}, policies(t, c.policy))
-		got, body := get(t, ca, "GET", s.URL+"/x", c.uris...)
-		if text := log.take(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
+		s, log := startServer(t, ca, httpauthz.Options{}, loadPolicies(t, c.policy))
+		got, body := sendRequestAs(t, ca, "GET", s.URL+"/x", c.uris...)
+		if text := log.drain(); got != c.want || !strings.Contains(text, c.log) || got == 200 && text != "" {
 			t.Errorf("%s for %v: %d, want %d; log %s", c.policy, c.uris, got, c.want, text)
 		}
 		if got == 403 && body != "RBAC: access denied\n" {
@@ -139,14 +139,14 @@ func TestIdentity(t *testing.T) {
 // A certificate that nobody has verified is no identity, and the log says what to do about it.
 func TestUnverifiedCertificate(t *testing.T) {
 	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
-	log := &logged{}
-	s := httptest.NewUnstartedServer(httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(seen, policies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
+	log := &syncLogBuffer{}
+	s := httptest.NewUnstartedServer(httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
 	s.TLS = ca.ServerConfig()
 	s.TLS.ClientAuth = tls.RequireAnyClientCert
 	s.StartTLS()
 	defer s.Close()
 	config := ca.ClientConfig()
-	config.Certificates = []tls.Certificate{other.Issue(testpki.WorkloadTemplate(web)).TLS()}
+	config.Certificates = []tls.Certificate{other.Issue(testpki.WorkloadTemplate(webIdentity)).TLS()}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
 	defer client.CloseIdleConnections()
 	response, err := client.Get(s.URL)
@@ -154,15 +154,15 @@ func TestUnverifiedCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = response.Body.Close() }()
-	if text := log.take(); response.StatusCode != http.StatusForbidden || !strings.Contains(text, "Options.Identity") {
+	if text := log.drain(); response.StatusCode != http.StatusForbidden || !strings.Contains(text, "Options.Identity") {
 		t.Errorf("%d %s", response.StatusCode, text)
 	}
 }
 
 // What a client may write on the wire to be taken for another request than it is.
 func TestAmbiguousRequests(t *testing.T) {
-	guard := policies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`, `ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
-	s, log := serve(t, nil, httpauthz.Options{}, guard)
+	guard := loadPolicies(t, `DENY: {to: [{operation: {paths: ["/admin*", "/pub/@me"]}}]}`, `ALLOW: {to: [{operation: {hosts: [shop], paths: ["/admin*", "/pub/*", /]}}]}`)
+	s, log := startServer(t, nil, httpauthz.Options{}, guard)
 	for _, c := range []struct{ request, status, body string }{
 		{"GET /pub/x HTTP/1.1\r\nHost: shop\r\n", "200", "/pub/x /pub/x"},
 		{"GET /pub/x HTTP/1.1\r\nHost: shop\r\nHost: other\r\n", "400", ""},
@@ -193,14 +193,14 @@ func TestAmbiguousRequests(t *testing.T) {
 		{"GET http://shop HTTP/1.1\r\nHost: shop\r\n", "200", "/ /"},
 		{"GET mailto:x HTTP/1.1\r\nHost: shop\r\n", "400", ""},
 	} {
-		status, body := raw(t, s.Listener.Addr().String(), c.request)
+		status, body := sendRawRequest(t, s.Listener.Addr().String(), c.request)
 		if !strings.HasPrefix(status, c.status) || c.body != "" && body != c.body {
-			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.take())
+			t.Errorf("%q: %s %q, want %s %q; log %s", c.request, status, body, c.status, c.body, log.drain())
 		}
 	}
 }
 
-func raw(t *testing.T, address, request string) (status, body string) {
+func sendRawRequest(t *testing.T, address, request string) (status, body string) {
 	t.Helper()
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
@@ -223,11 +223,11 @@ func raw(t *testing.T, address, request string) (status, body string) {
 }
 
 // HTTP/2 has the host in :authority. A header of that name that says another one is for whoever believes it.
-func TestSecondHostOfHTTP2(t *testing.T) {
+func TestConflictingHostHeaderIsRejected(t *testing.T) {
 	r := httptest.NewRequest("GET", "/", nil)
 	r.Host, r.Header = "shop", http.Header{"Host": {"other"}}
 	w := httptest.NewRecorder()
-	httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(seen, policies(t, `ALLOW: {}`)).ServeHTTP(w, r)
+	httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(echoPathHandler, loadPolicies(t, `ALLOW: {}`)).ServeHTTP(w, r)
 	if w.Code != 400 {
 		t.Error(w.Code)
 	}
@@ -235,7 +235,7 @@ func TestSecondHostOfHTTP2(t *testing.T) {
 
 // A guard that was never given policies is closed, and so is one where a provider has a say, whom nobody asks: the provider is there, so that nothing but the guard
 // refuses.
-func TestWithoutPolicies(t *testing.T) {
+func TestMissingAndCustomPoliciesFailClosed(t *testing.T) {
 	custom, err := policyfile.Options{FS: fstest.MapFS{"p.yaml": {Data: []byte(`
 apiVersion: v1
 kind: ConfigMap
@@ -258,23 +258,23 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 		{nil, "/", 403, "no policies are loaded"}, {authz.Chain(nil), "/", 403, "no policies are loaded"}, {authz.Chain{{}}, "/", 403, "no policies are loaded"},
 		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matched, but this middleware cannot call"}, {custom, "/%61sked", 403, "cannot call extension providers"}, {custom, "/", 200, ""},
 	} {
-		w, log := httptest.NewRecorder(), &logged{}
-		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(seen, c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
-		if text := log.take(); w.Code != c.want || !strings.Contains(text, c.log) || w.Code == 200 && text != "" {
+		w, log := httptest.NewRecorder(), &syncLogBuffer{}
+		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(echoPathHandler, c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))
+		if text := log.drain(); w.Code != c.want || !strings.Contains(text, c.log) || w.Code == 200 && text != "" {
 			t.Errorf("%v %s: %d, want %d; log %s", c.source, c.path, w.Code, c.want, text)
 		}
 	}
 }
 
 // Everything that policies may ask about arrives.
-func TestRequest(t *testing.T) {
+func TestRequestAttributes(t *testing.T) {
 	r := httptest.NewRequest("PUT", "https://shop.example/a/./b?q=1", nil)
 	r.RemoteAddr = "10.0.0.9:1234"
 	r.Header = http.Header{"X-Team": {"a", "b"}, "X-Forwarded-For": {"1.1.1.1, 192.0.2.7", "10.0.0.8"}}
 	r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.TCPAddr{IP: net.IPv4(10, 1, 1, 1), Port: 8080}))
 	o := httpauthz.Options{
 		TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, Port: 80,
-		Identity: func(*http.Request) (string, error) { return web, nil },
+		Identity: func(*http.Request) (string, error) { return webIdentity, nil },
 		Claims: func(*http.Request) (map[string]any, error) {
 			return map[string]any{"iss": "https://issuer", "sub": "ann", "aud": []string{"shop"}, "scope": "read write"}, nil
 		},
@@ -300,13 +300,13 @@ func TestRequest(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		chain := policies(t, "ALLOW: "+c.rule)
+		chain := loadPolicies(t, "ALLOW: "+c.rule)
 		if got := chain.Decide(request).Allowed; got != c.want {
 			t.Errorf("%s: %v\n%s", c.rule, got, chain.Explain(request))
 		}
 	}
 	request, err := o.Request(r)
-	if err != nil || policies(t, `DENY: {from: [{source: {remoteIpBlocks: [10.0.0.9]}}]}`).Decide(request).Allowed {
+	if err != nil || loadPolicies(t, `DENY: {from: [{source: {remoteIpBlocks: [10.0.0.9]}}]}`).Decide(request).Allowed {
 		t.Errorf("a DENY of the proxy's address is passed: %+v %v", request, err)
 	}
 	o.Claims = func(*http.Request) (map[string]any, error) { return nil, errors.New("expired") }

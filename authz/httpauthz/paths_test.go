@@ -21,7 +21,7 @@ import (
 
 // A handler reads one target in several ways. A DENY holds for all of them, in whichever spelling it names the path, and so does an exception
 // (notPaths) of an ALLOW.
-func TestDenyInEveryReading(t *testing.T) {
+func TestDenyMatchesEveryPathInterpretation(t *testing.T) {
 	for _, c := range []struct{ denied, targets string }{
 		{"/café", "/café /caf%C3%A9 /caf%c3%A9 /c%61f%C3%A9 /x/../caf%C3%A9 /caf%C3%A9/ //caf%C3%A9 /caf%25C3%25A9"},
 		{"/caf%C3%A9", "/café /caf%C3%A9 /caf%c3%a9"},
@@ -45,15 +45,15 @@ func TestDenyInEveryReading(t *testing.T) {
 		{"/", "// /%3Fx"},
 		{"*.key", "/x.key /x.key/ /x%2Ekey /x.key%3F"},
 	} {
-		deny := policies(t, fmt.Sprintf(`DENY: {to: [{operation: {paths: [%q]}}]}`, c.denied))
-		except := policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {notPaths: [%q]}}]}`, c.denied))
+		deny := loadPolicies(t, fmt.Sprintf(`DENY: {to: [{operation: {paths: [%q]}}]}`, c.denied))
+		except := loadPolicies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {notPaths: [%q]}}]}`, c.denied))
 		for target := range strings.FieldsSeq(c.targets) {
 			for how, chain := range map[string]httpauthz.Source{"DENY of": deny, "ALLOW but": except} {
-				if code, _ := ask(t, chain, target); code != http.StatusForbidden {
+				if code, _ := serveTarget(t, chain, target); code != http.StatusForbidden {
 					t.Errorf("%s %s: %s gets %d", how, c.denied, target, code)
 				}
 			}
-			if code, _ := ask(t, policies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target); code != http.StatusOK {
+			if code, _ := serveTarget(t, loadPolicies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target); code != http.StatusOK {
 				t.Errorf("%s gets %d where nothing denies it", target, code)
 			}
 		}
@@ -61,7 +61,7 @@ func TestDenyInEveryReading(t *testing.T) {
 }
 
 // An ALLOW goes by the path as the mesh has it, and a reading that leads elsewhere has to be allowed as well.
-func TestAllowInEveryReading(t *testing.T) {
+func TestAllowRequiresEveryPathInterpretation(t *testing.T) {
 	for _, c := range []struct {
 		allowed, target string
 		want            int
@@ -82,14 +82,14 @@ func TestAllowInEveryReading(t *testing.T) {
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
-		if got, body := ask(t, policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
+		if got, body := serveTarget(t, loadPolicies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
 	}
 }
 
 // The other paths of a request are its readings in every spelling, each once.
-func TestSpellings(t *testing.T) {
+func TestOtherPathSpellings(t *testing.T) {
 	for target, want := range map[string][]string{
 		"/":             nil,
 		"/azAZ09-._~":   nil,
@@ -110,13 +110,13 @@ func TestSpellings(t *testing.T) {
 }
 
 // A client whose request has no certain meaning is told no more than the status.
-func TestTextOfABadRequest(t *testing.T) {
-	if code, body := ask(t, policies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
+func TestBadRequestBodyRevealsNoReason(t *testing.T) {
+	if code, body := serveTarget(t, loadPolicies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
 		t.Errorf("%d %q", code, body)
 	}
 }
 
-func ask(t *testing.T, source httpauthz.Source, target string) (int, string) {
+func serveTarget(t *testing.T, source httpauthz.Source, target string) (int, string) {
 	t.Helper()
 	u, err := url.ParseRequestURI(target)
 	if err != nil {
@@ -126,7 +126,7 @@ func ask(t *testing.T, source httpauthz.Source, target string) (int, string) {
 	r.URL, r.RequestURI = u, target
 	w := httptest.NewRecorder()
 	o := httpauthz.Options{Log: slog.New(slog.DiscardHandler)}
-	o.Middleware(seen, source).ServeHTTP(w, r)
+	o.Middleware(echoPathHandler, source).ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }
 
@@ -136,7 +136,7 @@ func FuzzPath(f *testing.F) {
 		"/caf%C3%A9", "/caf\xc3\xa9/", "/a%20b%3fx", "/%2561dmin%3Fx", "/a%%20b", "/b%5C..%5ca%20b"} {
 		f.Add(s)
 	}
-	chain := policies(f, `DENY: {to: [{operation: {paths: [/admin, "/admin/*", "/x:y@z", "/café", "/a b"]}}]}`)
+	chain := loadPolicies(f, `DENY: {to: [{operation: {paths: [/admin, "/admin/*", "/x:y@z", "/café", "/a b"]}}]}`)
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil || target[0] != '/' {
@@ -161,25 +161,25 @@ func FuzzPath(f *testing.F) {
 
 // A connection does not go on in another protocol whose requests nobody would decide about, though the handler behind the guard would take it: the request is
 // answered over HTTP/1.1. Other protocols are the policies' to allow.
-func TestUpgrades(t *testing.T) {
+func TestUnsafeUpgradesAreStripped(t *testing.T) {
 	var offered string
 	app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		offered = r.Header.Get("Upgrade")
 		_, _ = io.WriteString(w, r.Proto)
 	})
 	takesH2C := h2c.NewHandler(app, &http2.Server{}) //nolint:staticcheck // deprecated, and what servers have behind the guard
-	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C, policies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
+	s := httptest.NewServer(httpauthz.Options{Log: slog.New(slog.DiscardHandler)}.Middleware(takesH2C, loadPolicies(t, `DENY: {to: [{operation: {paths: [/admin]}}]}`)))
 	defer s.Close()
 	for _, c := range []struct{ upgrade, reaches string }{
 		{"h2c", ""}, {"H2C", ""}, {"websocket, h2c", "websocket"}, {"x\r\nUpgrade: h2c", "x"}, {"TLS/1.2", ""}, {"HTTP/2.0", ""}, {"websocket", "websocket"},
 	} {
-		status, body := raw(t, s.Listener.Addr().String(), "GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\nUpgrade: "+c.upgrade+"\r\n")
+		status, body := sendRawRequest(t, s.Listener.Addr().String(), "GET / HTTP/1.1\r\nHost: shop\r\nConnection: Upgrade, HTTP2-Settings\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\nUpgrade: "+c.upgrade+"\r\n")
 		if status != "200 OK" || body != "HTTP/1.1" || offered != c.reaches {
 			t.Errorf("%q: %s %q, and the handler is offered %q, want %q", c.upgrade, status, body, offered, c.reaches)
 		}
 	}
 	// HTTP/2 without asking, which net/http hands to the handler as a request.
-	if status, _ := raw(t, s.Listener.Addr().String(), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
+	if status, _ := sendRawRequest(t, s.Listener.Addr().String(), "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"); !strings.HasPrefix(status, "400") {
 		t.Error(status)
 	}
 }
@@ -197,26 +197,26 @@ func TestRequestIsNotChanged(t *testing.T) {
 }
 
 // The next handler gets the request itself where nothing has to change, and else a copy without what policy has not seen.
-func TestWhatTheHandlerGets(t *testing.T) {
+func TestRequestPassedToNextHandler(t *testing.T) {
 	var got *http.Request
-	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }), policies(t, `ALLOW: {}`))
+	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }), loadPolicies(t, `ALLOW: {}`))
 	for _, c := range []struct {
-		what         string
+		name         string
 		url          url.URL
 		sent, header http.Header
 		same         bool
 	}{
-		{what: "a plain request", url: url.URL{Path: "/a"}, same: true},
+		{name: "a plain request", url: url.URL{Path: "/a"}, same: true},
 		{"a WebSocket", url.URL{Path: "/a"}, http.Header{"Upgrade": {"websocket"}}, http.Header{"Upgrade": {"websocket"}}, true},
-		{what: "a host in the target", url: url.URL{Host: "other", Path: "/a"}},
-		{what: "a scheme in the target", url: url.URL{Scheme: "https", Path: "/a"}},
+		{name: "a host in the target", url: url.URL{Host: "other", Path: "/a"}},
+		{name: "a scheme in the target", url: url.URL{Scheme: "https", Path: "/a"}},
 		{"an offer of h2c", url.URL{Path: "/a"}, http.Header{"Upgrade": {"h2c"}, "Http2-Settings": {"AA"}, "X-A": {"a"}}, http.Header{"X-A": {"a"}}, false},
 	} {
 		r := httptest.NewRequest(http.MethodGet, "/a", nil)
 		r.URL, r.Header, got = &c.url, c.sent, nil
 		guarded.ServeHTTP(httptest.NewRecorder(), r)
 		if got == nil || (got == r) != c.same || got.URL.String() != "/a" || !reflect.DeepEqual(got.Header, c.header) {
-			t.Errorf("%s: the same request: %t; %+v", c.what, got == r, got)
+			t.Errorf("%s: the same request: %t; %+v", c.name, got == r, got)
 		}
 	}
 }

@@ -16,15 +16,15 @@ import (
 // Names that tie an ext_authz filter to the RBAC filter before it: the RBAC filter writes the key of the policy that
 // matches as metadata, and ext_authz asks its provider only where the key begins with its prefix.
 const (
-	customPrefix     = "istio-ext-authz"
-	customStats      = "istio_ext_authz_"
-	customKey        = customStats + "shadow_effective_policy_id"
-	badCustomSuffix  = "-deny-due-to-bad-CUSTOM-action"
-	httpRBACFilter   = "envoy.filters.http.rbac"
-	tcpRBACFilter    = "envoy.filters.network.rbac"
-	httpExtAuthz     = "envoy.filters.http.ext_authz"
-	networkExtAuthz  = "envoy.filters.network.ext_authz"
-	multipleProvider = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
+	customPolicyPrefix      = "istio-ext-authz"
+	customStatPrefix        = "istio_ext_authz_"
+	customMetadataKey       = customStatPrefix + "shadow_effective_policy_id"
+	badCustomSuffix         = "-deny-due-to-bad-CUSTOM-action"
+	httpRBACFilter          = "envoy.filters.http.rbac"
+	tcpRBACFilter           = "envoy.filters.network.rbac"
+	httpExtAuthz            = "envoy.filters.http.ext_authz"
+	networkExtAuthz         = "envoy.filters.network.ext_authz"
+	multipleProvidersEnvVar = "PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS"
 )
 
 // Custom is what the policies of action CUSTOM with one extension provider become: rules that are only evaluated
@@ -49,8 +49,8 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 	groups := map[string]*customGroup{}
 	for _, p := range policies {
 		// Before 1.30 all policies are one group, which can have one provider.
-		name, key, prefix := p.Spec.GetProvider().GetName(), "", customPrefix+"-"
-		if t.Version.manyProviders() {
+		name, key, prefix := p.Spec.GetProvider().GetName(), "", customPolicyPrefix+"-"
+		if t.Version.groupsByProvider() {
 			key = name
 			if name != "" {
 				prefix += name + "-"
@@ -61,27 +61,27 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 			g = &customGroup{}
 			groups[key] = g
 		}
-		g.providers = insert(g.providers, name)
-		dry := r.dryRun(p)
-		if dry && t.Version.manyProviders() {
-			r.note(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
+		g.providers = insertSorted(g.providers, name)
+		dry := r.isDryRun(p)
+		if dry && t.Version.groupsByProvider() {
+			r.addNote(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
-			r.note(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
+			r.addNote(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
 				"provider nor logged")
 		}
-		if err := r.translate(p, t, g.written.of(dry, rbacv3.RBAC_DENY), prefix); err != nil {
-			return p.wrap(err)
+		if err := r.translatePolicy(p, t, g.rules.ensureRules(dry, rbacv3.RBAC_DENY), prefix); err != nil {
+			return p.wrapError(err)
 		}
 	}
-	providers := resolve(t)
+	providers := resolveProviders(t)
 	names := slices.Sorted(maps.Keys(groups))
 	for _, key := range names {
-		if c := groups[key].custom(providers, names, t); c != nil {
+		if c := groups[key].buildFilters(providers, names, t); c != nil {
 			r.Custom = append(r.Custom, *c)
 		}
 	}
 	for _, p := range policies {
-		r.noteProvider(p, t)
+		r.noteUnusableProvider(p, t)
 	}
 	return nil
 }
@@ -89,10 +89,10 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 // customGroup is the policies that share a filter, as they are written: what is to be enforced, and dry runs.
 type customGroup struct {
 	providers []string // sorted
-	written   Pair
+	rules     Pair
 }
 
-func insert(sorted []string, s string) []string {
+func insertSorted(sorted []string, s string) []string {
 	i, found := slices.BinarySearch(sorted, s)
 	if found {
 		return sorted
@@ -102,7 +102,7 @@ func insert(sorted []string, s string) []string {
 
 // custom makes the filters of a group, one of those named. It is nil where istiod makes none: for a provider over HTTP on
 // a TCP port.
-func (g *customGroup) custom(providers map[string]*provider, groups []string, t *Target) *Custom {
+func (g *customGroup) buildFilters(providers map[string]*extAuthzProvider, groups []string, t *Target) *Custom {
 	c := &Custom{Provider: g.providers[0]}
 	p := providers[c.Provider]
 	switch {
@@ -110,44 +110,44 @@ func (g *customGroup) custom(providers map[string]*provider, groups []string, t 
 		c.Provider = ""
 		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one", strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
-		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod", strings.Join(groups, ", "), multipleProvider)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod", strings.Join(groups, ", "), multipleProvidersEnvVar)
 	case p == nil:
 		c.Bad = fmt.Sprintf("external authorization provider %q is not defined in meshConfig.extensionProviders", c.Provider)
 	case p.err != nil:
 		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
 	}
 	if c.Bad != "" {
-		c.Enforced = badRules(g.written.Enforced)
+		c.Enforced = denyRulesForBadProvider(g.rules.Enforced)
 		return c
 	}
-	prefix := customPrefix
-	c.Shadow = g.written.Enforced
-	if t.Version.manyProviders() {
+	prefix := customPolicyPrefix
+	c.Shadow = g.rules.Enforced
+	if t.Version.groupsByProvider() {
 		prefix += "-" + c.Provider
 		if c.Shadow == nil {
 			c.Shadow = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}
 		}
-		if len(g.written.Shadow.GetPolicies()) > 0 {
-			c.Enforced = g.written.Shadow
+		if len(g.rules.Shadow.GetPolicies()) > 0 {
+			c.Enforced = g.rules.Shadow
 		}
 	}
 	if !t.TCP {
-		c.HTTP = p.http(prefix)
+		c.HTTP = p.httpFilterConfig(prefix)
 		return c
 	}
-	if c.Network = p.network(prefix); c.Network == nil {
+	if c.Network = p.networkFilterConfig(prefix); c.Network == nil {
 		return nil
 	}
 	return c
 }
 
 // noteProvider says what becomes of a policy whose provider is not asked.
-func (r *Rules) noteProvider(p *Policy, t *Target) {
+func (r *Rules) noteUnusableProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		if c.Bad != "" && (c.Provider == name || !t.Version.manyProviders()) {
-			r.note(p, "all requests that match its rules are denied: "+c.Bad)
+		if c.Bad != "" && (c.Provider == name || !t.Version.groupsByProvider()) {
+			r.addNote(p, "all requests that match its rules are denied: "+c.Bad)
 			return
 		}
 		if c.Provider == name {
@@ -155,11 +155,11 @@ func (r *Rules) noteProvider(p *Policy, t *Target) {
 		}
 	}
 	// Every other provider has a filter.
-	r.skip(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
+	r.addSkipped(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
 }
 
 // badRules denies what the rules match, under other names.
-func badRules(rules *rbacv3.RBAC) *rbacv3.RBAC {
+func denyRulesForBadProvider(rules *rbacv3.RBAC) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	for key, p := range rules.GetPolicies() {
 		out.Policies[key+badCustomSuffix] = p
@@ -168,6 +168,6 @@ func badRules(rules *rbacv3.RBAC) *rbacv3.RBAC {
 }
 
 // enabledBy is the condition of an ext_authz filter: the RBAC filter of that name has found a policy with the prefix.
-func enabledBy(filter, policyPrefix string) *matcherv3.MetadataMatcher {
-	return metadata(filter, []string{customKey}, matchValue(prefix(policyPrefix)))
+func extAuthzCondition(filter, policyPrefix string) *matcherv3.MetadataMatcher {
+	return metadataMatcher(filter, []string{customMetadataKey}, stringValueMatcher(prefixMatcher(policyPrefix)))
 }

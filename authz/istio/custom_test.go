@@ -14,7 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func provided(t *testing.T, providers ...string) []*extensionProvider {
+func parseProviders(t *testing.T, providers ...string) []*extensionProvider {
 	t.Helper()
 	var out []*extensionProvider
 	for _, text := range providers {
@@ -28,7 +28,7 @@ func provided(t *testing.T, providers ...string) []*extensionProvider {
 }
 
 // ask is a policy that has a provider asked about one port.
-func ask(provider string) Policy {
+func customPolicy(provider string) Policy {
 	return Policy{Namespace: "default", Name: "ask", Spec: &securityv1beta1.AuthorizationPolicy{
 		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "helloworld"}},
 		Action:     securityv1beta1.AuthorizationPolicy_CUSTOM,
@@ -39,10 +39,10 @@ func ask(provider string) Policy {
 	}}
 }
 
-var helloworld = Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}}}
+var helloworldTarget = Target{Objects: []Object{{Kind: "Service", Namespace: "default", Name: "helloworld"}}}
 
 // What makes a provider one that cannot be asked. Everything that its policies match is denied then, and the reason is told.
-func TestBadProviders(t *testing.T) {
+func TestUnusableProviders(t *testing.T) {
 	const good = `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`
 	for _, c := range []struct {
 		version   Version
@@ -73,10 +73,10 @@ func TestBadProviders(t *testing.T) {
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "includeHeadersInCheck": ["*"]}}`}, "includeHeadersInCheck"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "headersToUpstreamOnAllow": ["*"]}}`}, "headersToUpstreamOnAllow"},
 	} {
-		target := helloworld
-		target.Version, target.Providers = c.version, provided(t, c.providers...)
+		target := helloworldTarget
+		target.Version, target.Providers = c.version, parseProviders(t, c.providers...)
 		target.Hosts = map[string][]string{"a.b": {"default"}, "twice.b": {"x", "y"}}
-		rules, err := Compile([]Policy{ask("p")}, target)
+		rules, err := Compile([]Policy{customPolicy("p")}, target)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,14 +84,14 @@ func TestBadProviders(t *testing.T) {
 		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) || (got.HTTP == nil) != (c.want != "") {
 			t.Errorf("%s: %q, want %q", c.providers, got.Bad, c.want)
 		}
-		if told := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); told != (c.want != "") {
+		if noted := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); noted != (c.want != "") {
 			t.Errorf("%s: notes %q", c.providers, rules.Notes)
 		}
 	}
 }
 
 // A provider's service is a host name, an address, or a host name behind its namespace.
-func TestServiceOfAProvider(t *testing.T) {
+func TestValidateServiceName(t *testing.T) {
 	for service, ok := range map[string]bool{
 		"a": true, "a.b-c.D9": true, "a.b.": true, "10.0.0.1": true, "::1": true, "ns/a.b": true, "*/a.b": true, "./a.b": true, "~/a.b": true, "~ns/a.b": true, "ns/*.b": true, "ns/*": true,
 		"": false, "a..b": false, ".a": false, "a.1": false, "a_b": false, "-a": false, "a-": false, "/a.b": false, "n s/a.b": false, "ns/a": false, "ns/a..b": false, "ns/a.b/c": false,
@@ -99,25 +99,25 @@ func TestServiceOfAProvider(t *testing.T) {
 		strings.Repeat("a", 63) + ".b": true, strings.Repeat("a", 64) + ".b": false,
 		strings.Repeat("a.", 127) + "a": true, strings.Repeat("a.", 128) + "a": false, "ns/" + strings.Repeat("a.", 127) + "a": true, "ns/" + strings.Repeat("a.", 128) + "a": false,
 	} {
-		if err := checkService(service); (err == nil) != ok {
+		if err := validateServiceName(service); (err == nil) != ok {
 			t.Errorf("%q: %v", service, err)
 		}
 	}
 }
 
 // From 1.30 a provider's name becomes part of keys, and must be a DNS label.
-func TestProviderNames(t *testing.T) {
+func TestProviderNameValidation(t *testing.T) {
 	for name, ok := range map[string]bool{"a-1": true, "A": false, "a.b": false, "-a": false, "a-": false, strings.Repeat("a", 63): true, strings.Repeat("a", 64): false} {
 		for _, v := range []Version{V127, V132} {
-			target := helloworld
+			target := helloworldTarget
 			target.Version = v
-			target.Providers = provided(t, `{"name": "`+name+`", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
-			rules, err := Compile([]Policy{ask(name)}, target)
+			target.Providers = parseProviders(t, `{"name": "`+name+`", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
+			rules, err := Compile([]Policy{customPolicy(name)}, target)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if asked := rules.Custom[0].Bad == ""; asked != (ok || v == V127) {
-				t.Errorf("%s in %s: asked %v", name, v, asked)
+			if called := rules.Custom[0].Bad == ""; called != (ok || v == V127) {
+				t.Errorf("%s in %s: asked %v", name, v, called)
 			}
 		}
 	}
@@ -132,13 +132,13 @@ func noteTexts(r *Rules) (out []string) {
 
 // A chain says whom to ask, and denies where nobody can be asked.
 func TestCustomChain(t *testing.T) {
-	target := helloworld
-	target.Providers = provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
+	target := helloworldTarget
+	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 	for _, c := range []struct {
 		provider string
 		port     uint16
 		allowed  bool
-		asked    string
+		called   string
 		policy   string
 	}{
 		{"p", 80, true, "istio-ext-authz-p-ns[default]-policy[ask]-rule[0]", ""},
@@ -148,7 +148,7 @@ func TestCustomChain(t *testing.T) {
 	} {
 		for _, tcp := range []bool{false, true} {
 			target.TCP = tcp
-			rules, err := Compile([]Policy{ask(c.provider)}, target)
+			rules, err := Compile([]Policy{customPolicy(c.provider)}, target)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -157,43 +157,43 @@ func TestCustomChain(t *testing.T) {
 				t.Fatal(err)
 			}
 			v := chain.Decide(&authz.Request{HTTP: !tcp, Destination: netip.AddrPortFrom(netip.MustParseAddr("10.0.0.1"), c.port)})
-			asked := ""
+			called := ""
 			if v.Custom != nil {
-				asked = v.Custom.Policy
+				called = v.Custom.Policy
 			}
-			if v.Allowed != c.allowed || asked != c.asked || v.Policy != c.policy {
-				t.Errorf("%+v: allowed %v, asked %q, policy %q", c, v.Allowed, asked, v.Policy)
+			if v.Allowed != c.allowed || called != c.called || v.Policy != c.policy {
+				t.Errorf("%+v: allowed %v, asked %q, policy %q", c, v.Allowed, called, v.Policy)
 			}
 		}
 	}
 }
 
 // Text that is not UTF-8 cannot be sent, and is refused rather than left out.
-func TestNotUTF8(t *testing.T) {
-	p := ask("p")
+func TestInvalidUTF8IsRejected(t *testing.T) {
+	p := customPolicy("p")
 	p.Spec.Rules[0].To[0].Operation.Paths = []string{"/\xff"}
-	if _, err := Compile([]Policy{p}, helloworld); err == nil || !strings.Contains(err.Error(), "default/ask: ") {
+	if _, err := Compile([]Policy{p}, helloworldTarget); err == nil || !strings.Contains(err.Error(), "default/ask: ") {
 		t.Error(err)
 	}
-	p = ask("p")
+	p = customPolicy("p")
 	p.Name = "\xff"
-	if _, err := Compile([]Policy{p}, helloworld); err == nil {
+	if _, err := Compile([]Policy{p}, helloworldTarget); err == nil {
 		t.Error("no error")
 	}
 }
 
 // A provider is checked by itself too, where the hosts of the mesh are not known.
 func TestMalformedProviders(t *testing.T) {
-	notText := provided(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
+	notText := parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
 	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
 	for want, providers := range map[string][]*extensionProvider{
-		"name is required":   provided(t, `{"envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`),
-		"must be a hostname": provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`),
+		"name is required":   parseProviders(t, `{"envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`),
+		"must be a hostname": parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`),
 		"UTF-8":              notText,
 	} {
-		target := helloworld
+		target := helloworldTarget
 		target.Providers, target.Unvalidated = providers, true
-		if got := compiled(t, target, ask(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad, want) || got.HTTP != nil {
+		if got := mustCompile(t, target, customPolicy(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad, want) || got.HTTP != nil {
 			t.Errorf("%q, want %q", got.Bad, want)
 		}
 	}
@@ -201,34 +201,34 @@ func TestMalformedProviders(t *testing.T) {
 
 // Before 1.30 the policies of several providers are one group, which is of none of them.
 func TestSeveralProvidersInOneGroup(t *testing.T) {
-	target := helloworld
+	target := helloworldTarget
 	target.Version = V127
-	got := compiled(t, target, ask("p"), ask("q")).Custom
+	got := mustCompile(t, target, customPolicy("p"), customPolicy("q")).Custom
 	if len(got) != 1 || got[0].Provider != "" || !strings.Contains(got[0].Bad, "several providers (p, q)") {
 		t.Errorf("%+v", got)
 	}
 }
 
 // A dry run of which no rule is left makes no rules to enforce.
-func TestEmptyDryRunOfAProvider(t *testing.T) {
-	target := helloworld
-	target.Providers, target.Unvalidated = provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
-	p := ask("p")
+func TestEmptyCustomDryRunEnforcesNothing(t *testing.T) {
+	target := helloworldTarget
+	target.Providers, target.Unvalidated = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
+	p := customPolicy("p")
 	p.Annotations = map[string]string{DryRun: "true"}
 	p.Spec.Rules[0].When = []*securityv1beta1.Condition{{Key: "nothing", Values: []string{"a"}}}
-	if got := compiled(t, target, p).Custom[0]; got.Enforced != nil || got.HTTP == nil {
+	if got := mustCompile(t, target, p).Custom[0]; got.Enforced != nil || got.HTTP == nil {
 		t.Errorf("%+v", got)
 	}
 }
 
 // Each list of headers counts by itself, and a provider without any has no empty message in their place.
-func TestHeadersOfAProvider(t *testing.T) {
-	a := headerList([]string{"a"})
+func TestProviderHeaderLists(t *testing.T) {
+	a := headerNameMatchers([]string{"a"})
 	type response = httpextauthzv3.AuthorizationResponse
 	for _, c := range []struct {
-		fields   string
-		asksWith []string
-		answer   *response
+		fields       string
+		checkHeaders []string
+		wantResponse *response
 	}{
 		{`"failOpen": false`, nil, nil},
 		{`"includeHeadersInCheck": ["old"]`, []string{"old"}, nil},
@@ -237,10 +237,10 @@ func TestHeadersOfAProvider(t *testing.T) {
 		{`"headersToDownstreamOnDeny": ["a"]`, nil, &response{AllowedClientHeaders: a}},
 		{`"headersToDownstreamOnAllow": ["a"]`, nil, &response{AllowedClientHeadersOnSuccess: a}},
 	} {
-		target := helloworld
-		target.Providers = provided(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, `+c.fields+`}}`)
-		got := compiled(t, target, ask("p")).Custom[0].HTTP
-		if !proto.Equal(got.GetAllowedHeaders(), headerList(c.asksWith)) || !proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.answer) {
+		target := helloworldTarget
+		target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, `+c.fields+`}}`)
+		got := mustCompile(t, target, customPolicy("p")).Custom[0].HTTP
+		if !proto.Equal(got.GetAllowedHeaders(), headerNameMatchers(c.checkHeaders)) || !proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.wantResponse) {
 			t.Errorf("%s: %v", c.fields, got)
 		}
 	}

@@ -23,59 +23,63 @@ func (m *Mesh) WhoEnforces(p *Policy) Enforcement { return m.Enforcements()(p) }
 // Enforcements is WhoEnforces for many policies: the mesh is gone through once, and then each question costs what its policy is about. The mesh must not
 // change meanwhile. What is returned is not safe for concurrent use.
 func (m *Mesh) Enforcements() func(*Policy) Enforcement {
-	x := m.index()
-	return func(p *Policy) Enforcement { return x.whoEnforces(p) }
+	x := m.buildIndex()
+	return func(p *Policy) Enforcement { return x.analyzePolicy(p) }
 }
 
-func (x *meshIndex) whoEnforces(p *Policy) Enforcement {
-	e := &enquiry{mesh: x, policy: p, version: x.Version.resolve(), root: x.RootNamespace, known: map[EnforcedBy]bool{}}
-	if e.root == "" {
-		e.root = "istio-system"
+func (x *meshIndex) analyzePolicy(p *Policy) Enforcement {
+	e := &enforcementQuery{mesh: x, policy: p, version: x.Version.orNewest(), rootNamespace: x.RootNamespace, seenEnforcers: map[EnforcedBy]bool{}}
+	if e.rootNamespace == "" {
+		e.rootNamespace = "istio-system"
 	}
-	e.out.Policy = Object{Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name}
+	e.result.Policy = Object{Group: "security.istio.io", Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name}
 	if len(targetRefs(p.Spec)) > 0 {
-		e.attached()
+		e.checkTargetRefs()
 	} else {
-		e.selected()
+		e.checkSelector()
 	}
-	e.everywhere()
-	slices.SortStableFunc(e.out.Traps, func(a, b Trap) int { return slices.Index(gravity, a.ID) - slices.Index(gravity, b.ID) })
-	return e.out
+	e.checkRuleValues()
+	slices.SortStableFunc(e.result.Traps, func(a, b Trap) int {
+		return slices.Index(trapIDsBySeverity, a.ID) - slices.Index(trapIDsBySeverity, b.ID)
+	})
+	return e.result
 }
 
 // enquiry is the question about one policy.
-type enquiry struct {
-	mesh    *meshIndex
-	policy  *Policy
-	version Version
-	root    string
-	out     Enforcement
-	known   map[EnforcedBy]bool // what out.By has
+type enforcementQuery struct {
+	mesh          *meshIndex
+	policy        *Policy
+	version       Version
+	rootNamespace string
+	result        Enforcement
+	seenEnforcers map[EnforcedBy]bool // what out.By has
 }
 
-func (e *enquiry) action() securityv1beta1.AuthorizationPolicy_Action {
+func (e *enforcementQuery) action() securityv1beta1.AuthorizationPolicy_Action {
 	return e.policy.Spec.GetAction()
 }
 
-func (e *enquiry) allows() bool { return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW }
+func (e *enforcementQuery) isAllow() bool {
+	return e.action() == securityv1beta1.AuthorizationPolicy_ALLOW
+}
 
 // dryRun tells whether the policy is only to be evaluated.
-func (e *enquiry) dryRun() bool {
+func (e *enforcementQuery) isDryRun() bool {
 	dry, _ := strconv.ParseBool(e.policy.Annotations[DryRun]) // anything else counts as false
 	return dry
 }
 
-func (e *enquiry) by(who Enforcer, name, guards Object, l7 bool) {
-	b := EnforcedBy{Enforcer: who, Name: name, Guards: guards, L7: l7}
-	if !e.known[b] {
-		e.known[b] = true
-		e.out.By = append(e.out.By, b)
+func (e *enforcementQuery) addEnforcer(enforcer Enforcer, name, guards Object, l7 bool) {
+	b := EnforcedBy{Enforcer: enforcer, Name: name, Guards: guards, L7: l7}
+	if !e.seenEnforcers[b] {
+		e.seenEnforcers[b] = true
+		e.result.By = append(e.result.By, b)
 	}
 }
 
-func (e *enquiry) unknown(o Object) {
-	if !slices.Contains(e.out.Unknown, o) {
-		e.out.Unknown = append(e.out.Unknown, o)
+func (e *enforcementQuery) addUnknown(o Object) {
+	if !slices.Contains(e.result.Unknown, o) {
+		e.result.Unknown = append(e.result.Unknown, o)
 	}
 }
 
@@ -118,7 +122,7 @@ func (g *Gateway) principal() string {
 }
 
 // subset tells whether the labels have all that the selector wants.
-func subset(selector, labels map[string]string) bool {
+func matchesLabels(selector, labels map[string]string) bool {
 	for k, v := range selector {
 		if got, ok := labels[k]; !ok || got != v {
 			return false
@@ -128,7 +132,7 @@ func subset(selector, labels map[string]string) bool {
 }
 
 // ports sorts a service's ports by what a waypoint sees on them.
-func (s *Service) ports() (http, tcp []uint16) {
+func (s *Service) portsByProtocol() (http, tcp []uint16) {
 	for _, p := range s.Ports {
 		if p.HTTP {
 			http = append(http, p.Number)

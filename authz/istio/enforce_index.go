@@ -9,78 +9,78 @@ import (
 // one policy costs what the policy is about, and not the whole mesh.
 type meshIndex struct {
 	*Mesh
-	gateways  map[string]*Gateway   // by namespace/name
-	named     map[string]*Gateway   // by name alone, the first
-	services  map[string][]*Service // by namespace
-	elsewhere map[string]*Service   // by kind/name, the last
-	behind    map[*Gateway][]*Service
-	used      map[string]bool // gateways that workloads are led through, by namespace/name
-	workloads byLabels[*Workload]
-	policies  byLabels[*Policy] // those without targetRefs
-	of        map[*Workload][]*Service
-	place     map[*Service]int
+	gateways            map[string]*Gateway   // by namespace/name
+	gatewaysByName      map[string]*Gateway   // by name alone, the first
+	servicesByNamespace map[string][]*Service // by namespace
+	servicesByName      map[string]*Service   // by kind/name, the last
+	servicesByWaypoint  map[*Gateway][]*Service
+	workloadWaypoints   map[string]bool // gateways that workloads are led through, by namespace/name
+	workloads           labelIndex[*Workload]
+	policies            labelIndex[*Policy] // those without targetRefs
+	servicesByWorkload  map[*Workload][]*Service
+	serviceOrder        map[*Service]int
 
-	closed map[*Workload]bool
-	open   map[*Gateway][]*Service
-	tcp    map[*Gateway][]*Service
-	admit  map[admission]bool
+	restrictedCache map[*Workload]bool
+	bypassableCache map[*Gateway][]*Service
+	tcpServices     map[*Gateway][]*Service
+	admissionCache  map[admissionKey]bool
 }
 
 // admission is the question whether ALLOW policies of a whole namespace let a gateway in.
-type admission struct {
+type admissionKey struct {
 	gateway   *Gateway
 	namespace string
 }
 
 // byLabels has things of a namespace by one of their labels, and those without any.
-type byLabels[T any] map[string]*labelled[T]
+type labelIndex[T any] map[string]*namespaceEntries[T]
 
-type labelled[T any] struct {
-	all, plain []T
-	by         map[string][]T // such as app=cart
+type namespaceEntries[T any] struct {
+	all, unlabeled []T
+	byLabel        map[string][]T // such as app=cart
 }
 
-func (b byLabels[T]) in(namespace string) *labelled[T] {
+func (b labelIndex[T]) forNamespace(namespace string) *namespaceEntries[T] {
 	if b[namespace] == nil {
-		b[namespace] = &labelled[T]{by: map[string][]T{}}
+		b[namespace] = &namespaceEntries[T]{byLabel: map[string][]T{}}
 	}
 	return b[namespace]
 }
 
-func (m *Mesh) index() *meshIndex {
+func (m *Mesh) buildIndex() *meshIndex {
 	x := &meshIndex{
-		Mesh: m, gateways: map[string]*Gateway{}, named: map[string]*Gateway{}, services: map[string][]*Service{}, elsewhere: map[string]*Service{},
-		behind: map[*Gateway][]*Service{}, used: map[string]bool{}, workloads: byLabels[*Workload]{}, policies: byLabels[*Policy]{}, of: map[*Workload][]*Service{}, place: map[*Service]int{},
-		closed: map[*Workload]bool{}, open: map[*Gateway][]*Service{}, tcp: map[*Gateway][]*Service{}, admit: map[admission]bool{},
+		Mesh: m, gateways: map[string]*Gateway{}, gatewaysByName: map[string]*Gateway{}, servicesByNamespace: map[string][]*Service{}, servicesByName: map[string]*Service{},
+		servicesByWaypoint: map[*Gateway][]*Service{}, workloadWaypoints: map[string]bool{}, workloads: labelIndex[*Workload]{}, policies: labelIndex[*Policy]{}, servicesByWorkload: map[*Workload][]*Service{}, serviceOrder: map[*Service]int{},
+		restrictedCache: map[*Workload]bool{}, bypassableCache: map[*Gateway][]*Service{}, tcpServices: map[*Gateway][]*Service{}, admissionCache: map[admissionKey]bool{},
 	}
 	for i := len(m.Gateways) - 1; i >= 0; i-- { // of two of a name the first counts
 		g := &m.Gateways[i]
-		x.gateways[g.Namespace+"/"+g.Name], x.named[g.Name] = g, g
+		x.gateways[g.Namespace+"/"+g.Name], x.gatewaysByName[g.Name] = g, g
 	}
 	for i := range m.Workloads {
 		w := &m.Workloads[i]
-		in := x.workloads.in(w.Namespace)
+		in := x.workloads.forNamespace(w.Namespace)
 		in.all = append(in.all, w)
 		for k, v := range w.Labels {
-			in.by[k+"="+v] = append(in.by[k+"="+v], w)
+			in.byLabel[k+"="+v] = append(in.byLabel[k+"="+v], w)
 		}
 		if w.Waypoint != nil {
-			x.used[w.Waypoint.Namespace+"/"+w.Waypoint.Name] = true
+			x.workloadWaypoints[w.Waypoint.Namespace+"/"+w.Waypoint.Name] = true
 		}
 	}
 	for i := range m.Services {
 		s := &m.Services[i]
-		x.services[s.Namespace] = append(x.services[s.Namespace], s)
-		x.elsewhere[s.Kind+"/"+s.Name] = s
-		x.place[s] = i
+		x.servicesByNamespace[s.Namespace] = append(x.servicesByNamespace[s.Namespace], s)
+		x.servicesByName[s.Kind+"/"+s.Name] = s
+		x.serviceOrder[s] = i
 		if g := x.waypointOf(s); g != nil {
-			x.behind[g] = append(x.behind[g], s)
-			if _, tcp := s.ports(); len(tcp) > 0 {
-				x.tcp[g] = append(x.tcp[g], s)
+			x.servicesByWaypoint[g] = append(x.servicesByWaypoint[g], s)
+			if _, tcp := s.portsByProtocol(); len(tcp) > 0 {
+				x.tcpServices[g] = append(x.tcpServices[g], s)
 			}
 		}
-		for _, w := range x.selectedBy(s) {
-			x.of[w] = append(x.of[w], s)
+		for _, w := range x.workloadsOf(s) {
+			x.servicesByWorkload[w] = append(x.servicesByWorkload[w], s)
 		}
 	}
 	for i := range m.Policies {
@@ -88,12 +88,12 @@ func (m *Mesh) index() *meshIndex {
 		if len(targetRefs(p.Spec)) > 0 {
 			continue
 		}
-		in := x.policies.in(p.Namespace)
+		in := x.policies.forNamespace(p.Namespace)
 		if labels := p.Spec.GetSelector().GetMatchLabels(); len(labels) > 0 {
 			k := slices.Min(slices.Collect(maps.Keys(labels)))
-			in.by[k+"="+labels[k]] = append(in.by[k+"="+labels[k]], p)
+			in.byLabel[k+"="+labels[k]] = append(in.byLabel[k+"="+labels[k]], p)
 		} else {
-			in.plain = append(in.plain, p)
+			in.unlabeled = append(in.unlabeled, p)
 		}
 	}
 	return x
@@ -114,25 +114,25 @@ func (x *meshIndex) waypointOf(s *Service) *Gateway {
 }
 
 // selectedBy are the workloads of a service.
-func (x *meshIndex) selectedBy(s *Service) []*Workload {
+func (x *meshIndex) workloadsOf(s *Service) []*Workload {
 	if len(s.Selector) == 0 {
 		return nil
 	}
-	return x.withLabels(s.Namespace, s.Selector)
+	return x.workloadsWithLabels(s.Namespace, s.Selector)
 }
 
 // withLabels are the workloads of a namespace that have all of some labels.
-func (x *meshIndex) withLabels(namespace string, labels map[string]string) []*Workload {
-	in := x.workloads.in(namespace)
-	few := in.all
+func (x *meshIndex) workloadsWithLabels(namespace string, labels map[string]string) []*Workload {
+	in := x.workloads.forNamespace(namespace)
+	candidates := in.all
 	for k, v := range labels {
-		if some := in.by[k+"="+v]; len(some) < len(few) {
-			few = some
+		if some := in.byLabel[k+"="+v]; len(some) < len(candidates) {
+			candidates = some
 		}
 	}
 	var out []*Workload
-	for _, w := range few {
-		if subset(labels, w.Labels) {
+	for _, w := range candidates {
+		if matchesLabels(labels, w.Labels) {
 			out = append(out, w)
 		}
 	}
@@ -140,22 +140,22 @@ func (x *meshIndex) withLabels(namespace string, labels map[string]string) []*Wo
 }
 
 // covered are the workloads that the policy is for, in the order of the mesh.
-func (e *enquiry) covered() []*Workload {
+func (e *enforcementQuery) selectedWorkloads() []*Workload {
 	var all []*Workload
-	if e.policy.Namespace != e.root {
-		all = e.mesh.withLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
+	if e.policy.Namespace != e.rootNamespace {
+		all = e.mesh.workloadsWithLabels(e.policy.Namespace, e.policy.Spec.GetSelector().GetMatchLabels())
 	} else {
 		for i := range e.mesh.Workloads {
 			all = append(all, &e.mesh.Workloads[i])
 		}
 	}
-	return slices.DeleteFunc(all, func(w *Workload) bool { return !e.covers(w) })
+	return slices.DeleteFunc(all, func(w *Workload) bool { return !e.selectsWorkload(w) })
 }
 
 // servicesInScope are those of the namespaces in which the policy counts.
-func (e *enquiry) servicesInScope() []*Service {
-	if e.policy.Namespace != e.root {
-		return e.mesh.services[e.policy.Namespace]
+func (e *enforcementQuery) servicesInScope() []*Service {
+	if e.policy.Namespace != e.rootNamespace {
+		return e.mesh.servicesByNamespace[e.policy.Namespace]
 	}
 	var all []*Service
 	for i := range e.mesh.Services {
@@ -165,16 +165,16 @@ func (e *enquiry) servicesInScope() []*Service {
 }
 
 // guarding are the policies without targetRefs that may be for a workload by its labels; those for all of its namespace come by themselves.
-func (e *enquiry) guarding(w *Workload) (selecting []*Policy, plain [][]*Policy) {
+func (e *enforcementQuery) candidatePolicies(w *Workload) (selecting []*Policy, plain [][]*Policy) {
 	scopes := []string{w.Namespace}
-	if w.Namespace != e.root {
-		scopes = append(scopes, e.root)
+	if w.Namespace != e.rootNamespace {
+		scopes = append(scopes, e.rootNamespace)
 	}
 	for _, namespace := range scopes {
-		in := e.mesh.policies.in(namespace)
-		plain = append(plain, in.plain)
+		in := e.mesh.policies.forNamespace(namespace)
+		plain = append(plain, in.unlabeled)
 		for k, v := range w.Labels {
-			selecting = append(selecting, in.by[k+"="+v]...)
+			selecting = append(selecting, in.byLabel[k+"="+v]...)
 		}
 	}
 	return selecting, plain

@@ -15,7 +15,7 @@ import (
 )
 
 // meshFile is a mesh as the fixtures write it.
-type meshFile struct {
+type meshFixture struct {
 	Mesh
 	Version   string
 	Workloads []struct {
@@ -25,7 +25,7 @@ type meshFile struct {
 	Policies string // a YAML stream
 }
 
-func (f meshFile) mesh(t *testing.T) *Mesh {
+func (f meshFixture) toMesh(t *testing.T) *Mesh {
 	t.Helper()
 	m := f.Mesh
 	var err error
@@ -41,7 +41,7 @@ func (f meshFile) mesh(t *testing.T) *Mesh {
 		m.Workloads = append(m.Workloads, w.Workload)
 	}
 	if f.Policies != "" {
-		m.Policies, _ = readPolicies(t, f.Policies)
+		m.Policies, _ = parsePolicies(t, f.Policies)
 	}
 	return &m
 }
@@ -75,17 +75,17 @@ func TestWhoEnforces(t *testing.T) {
 				body = strings.TrimSuffix(body, "\n")
 				fmt.Fprintf(&out, "\n-- %s --\n%s", name, body)
 				if name == "mesh" {
-					var f meshFile
+					var f meshFixture
 					if err := yaml.UnmarshalStrict([]byte(body), &f); err != nil {
 						t.Fatal(err)
 					}
-					m = f.mesh(t)
+					m = f.toMesh(t)
 					continue
 				}
-				policies, _ := readPolicies(t, body)
+				policies, _ := parsePolicies(t, body)
 				e := m.WhoEnforces(&policies[0])
 				seen = append(seen, e.Traps...)
-				out.WriteString("\n-- answer --\n" + strings.TrimSuffix(answer(e), "\n"))
+				out.WriteString("\n-- answer --\n" + strings.TrimSuffix(formatEnforcement(e), "\n"))
 			}
 			out.WriteString("\n")
 			fixture.Check(t, file, string(raw), out.String())
@@ -95,22 +95,22 @@ func TestWhoEnforces(t *testing.T) {
 		return // -run picked some
 	}
 	argument := regexp.MustCompile(`\\\{\d\\\}`)
-	for _, kind := range traps {
-		says := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
-		if !slices.ContainsFunc(seen, func(t Trap) bool { return t.ID == kind.id && says.MatchString(t.Text) }) {
+	for _, kind := range trapTemplates {
+		textPattern := regexp.MustCompile("^" + argument.ReplaceAllString(regexp.QuoteMeta(kind.text), ".+") + "$")
+		if !slices.ContainsFunc(seen, func(t Trap) bool { return t.ID == kind.id && textPattern.MatchString(t.Text) }) {
 			t.Errorf("no fixture falls into trap %s: %s", kind.id, kind.text)
 		}
 	}
 }
 
-func answer(e Enforcement) string {
+func formatEnforcement(e Enforcement) string {
 	var b strings.Builder
 	for _, by := range e.By {
-		what := "connections only"
+		layer := "connections only"
 		if by.L7 {
-			what = "HTTP"
+			layer = "HTTP"
 		}
-		fmt.Fprintf(&b, "%s: %s guards %s, %s\n", by.Enforcer, by.Name, by.Guards, what)
+		fmt.Fprintf(&b, "%s: %s guards %s, %s\n", by.Enforcer, by.Name, by.Guards, layer)
 	}
 	if len(e.By) == 0 {
 		b.WriteString(ByNobody.String() + "\n")

@@ -9,9 +9,11 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-type peer string
+type peerState string
 
-func (p peer) FilterState(key string) (string, bool) { return string(p), key == authz.PeerPrincipal }
+func (p peerState) FilterState(key string) (string, bool) {
+	return string(p), key == authz.PeerPrincipal
+}
 
 // One policy, and what it says to three requests.
 func ExampleCompile() {
@@ -35,9 +37,9 @@ func ExampleCompile() {
 		return
 	}
 	for _, r := range []*authz.Request{
-		{HTTP: true, Method: "GET", FilterState: peer("spiffe://cluster.local/ns/default/sa/curl")},
-		{HTTP: true, Method: "POST", FilterState: peer("spiffe://cluster.local/ns/default/sa/curl")},
-		{HTTP: true, Method: "GET", FilterState: peer("spiffe://cluster.local/ns/other/sa/curl")},
+		{HTTP: true, Method: "GET", FilterState: peerState("spiffe://cluster.local/ns/default/sa/curl")},
+		{HTTP: true, Method: "POST", FilterState: peerState("spiffe://cluster.local/ns/default/sa/curl")},
+		{HTTP: true, Method: "GET", FilterState: peerState("spiffe://cluster.local/ns/other/sa/curl")},
 	} {
 		d := chain.Decide(r)
 		fmt.Printf("%v %q %q\n", d.Allowed, d.Policy, d.Details)

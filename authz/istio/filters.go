@@ -16,20 +16,20 @@ import (
 
 // Prefixes that istiod gives: dry-run results are written as metadata under them, and access logs and traces read them.
 const (
-	shadowAllow = "istio_dry_run_allow_"
-	shadowDeny  = "istio_dry_run_deny_"
-	tcpStats    = "tcp."
+	dryRunAllowPrefix = "istio_dry_run_allow_"
+	dryRunDenyPrefix  = "istio_dry_run_deny_"
+	tcpStatPrefix     = "tcp."
 )
 
 // shadowPrefix is the shadow prefix of a pair. Without shadow rules istiod sends that of ALLOW, whatever the action.
 func (p Pair) shadowPrefix() string {
 	switch p.Shadow.GetAction().String() {
 	case "DENY":
-		return shadowDeny
+		return dryRunDenyPrefix
 	case "LOG":
 		return ""
 	}
-	return shadowAllow
+	return dryRunAllowPrefix
 }
 
 // shadowPrefix is the prefix under which the RBAC filter leaves word for ext_authz.
@@ -37,32 +37,32 @@ func (c *Custom) shadowPrefix() string {
 	if c.Bad != "" {
 		return ""
 	}
-	return customStats
+	return customStatPrefix
 }
 
 // filter is one RBAC filter, with the filter that asks a provider after it.
-type filter struct {
-	pair     Pair
-	prefix   string
-	provider string
-	extAuthz proto.Message // nil: nobody is asked
+type rbacFilter struct {
+	pair         Pair
+	shadowPrefix string
+	provider     string
+	extAuthz     proto.Message // nil: nobody is asked
 }
 
 // local lists the filters of all actions but CUSTOM, in the order of evaluation.
-func (r *Rules) local() (out []filter) {
+func (r *Rules) localFilters() (out []rbacFilter) {
 	for _, p := range []Pair{r.Audit, r.Deny, r.Allow} {
 		if p.Enforced != nil || p.Shadow != nil {
-			out = append(out, filter{pair: p, prefix: p.shadowPrefix()})
+			out = append(out, rbacFilter{pair: p, shadowPrefix: p.shadowPrefix()})
 		}
 	}
 	return out
 }
 
 // custom lists the filters of action CUSTOM, in the order of evaluation.
-func (r *Rules) custom() (out []filter) {
+func (r *Rules) customFilters() (out []rbacFilter) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
-		f := filter{pair: c.Pair, prefix: c.shadowPrefix()}
+		f := rbacFilter{pair: c.Pair, shadowPrefix: c.shadowPrefix()}
 		switch {
 		case c.Bad != "":
 		case r.tcp:
@@ -75,20 +75,20 @@ func (r *Rules) custom() (out []filter) {
 	return out
 }
 
-func (f *filter) http() *httprbacv3.RBAC {
-	return &httprbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.prefix}
+func (f *rbacFilter) httpConfig() *httprbacv3.RBAC {
+	return &httprbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix}
 }
 
-func (f *filter) network() *networkrbacv3.RBAC {
-	return &networkrbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.prefix, StatPrefix: tcpStats}
+func (f *rbacFilter) networkConfig() *networkrbacv3.RBAC {
+	return &networkrbacv3.RBAC{Rules: f.pair.Enforced, ShadowRules: f.pair.Shadow, ShadowRulesStatPrefix: f.shadowPrefix, StatPrefix: tcpStatPrefix}
 }
 
 // HTTP returns the configurations of the RBAC filters alone, in their order. Without the filters between them (see
 // HTTPFilters) nobody asks the providers of action CUSTOM.
 func (r *Rules) HTTP() []*httprbacv3.RBAC {
 	var out []*httprbacv3.RBAC
-	for _, f := range append(r.custom(), r.local()...) {
-		out = append(out, f.http())
+	for _, f := range append(r.customFilters(), r.localFilters()...) {
+		out = append(out, f.httpConfig())
 	}
 	return out
 }
@@ -96,8 +96,8 @@ func (r *Rules) HTTP() []*httprbacv3.RBAC {
 // Network is as HTTP, for rules of a Target with TCP.
 func (r *Rules) Network() []*networkrbacv3.RBAC {
 	var out []*networkrbacv3.RBAC
-	for _, f := range append(r.custom(), r.local()...) {
-		out = append(out, f.network())
+	for _, f := range append(r.customFilters(), r.localFilters()...) {
+		out = append(out, f.networkConfig())
 	}
 	return out
 }
@@ -107,25 +107,25 @@ func (r *Rules) Network() []*networkrbacv3.RBAC {
 // DENY and ALLOW.
 func (r *Rules) HTTPFilters(between ...*hcmv3.HttpFilter) []*hcmv3.HttpFilter {
 	var out []*hcmv3.HttpFilter
-	add := func(filters []filter) {
+	add := func(filters []rbacFilter) {
 		for i := range filters {
-			out = append(out, httpFilter(httpRBACFilter, filters[i].http()))
+			out = append(out, httpFilter(httpRBACFilter, filters[i].httpConfig()))
 			if m := filters[i].extAuthz; m != nil {
 				out = append(out, httpFilter(httpExtAuthz, m))
 			}
 		}
 	}
-	add(r.custom())
+	add(r.customFilters())
 	out = append(out, between...)
-	add(r.local())
+	add(r.localFilters())
 	return out
 }
 
 // NetworkFilters returns the filters of a TCP chain, in istiod's order. The rules must be of a Target with TCP.
 func (r *Rules) NetworkFilters() []*listenerv3.Filter {
 	var out []*listenerv3.Filter
-	for _, f := range append(r.custom(), r.local()...) {
-		out = append(out, networkFilter(tcpRBACFilter, f.network()))
+	for _, f := range append(r.customFilters(), r.localFilters()...) {
+		out = append(out, networkFilter(tcpRBACFilter, f.networkConfig()))
 		if f.extAuthz != nil {
 			out = append(out, networkFilter(networkExtAuthz, f.extAuthz))
 		}
@@ -155,16 +155,16 @@ func toAny(m proto.Message) *anypb.Any {
 // provider that is asked about what its Shadow matches.
 func (r *Rules) Chain() (authz.Chain, error) {
 	var chain authz.Chain
-	for _, f := range append(r.custom(), r.local()...) {
-		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.http()) }
+	for _, f := range append(r.customFilters(), r.localFilters()...) {
+		compile := func() (*rbac.Filter, error) { return rbac.FromHTTP(f.httpConfig()) }
 		if r.tcp {
-			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.network()) }
+			compile = func() (*rbac.Filter, error) { return rbac.FromNetwork(f.networkConfig()) }
 		}
 		compiled, err := compile()
 		if err != nil {
 			return nil, err
 		}
-		if !r.version.anyCaseHosts() { // that is what its waypoints enforce
+		if !r.version.ignoresHostCase() { // that is what its waypoints enforce
 			compiled.Shadow.KeepHostCase()
 			compiled.Enforced.KeepHostCase()
 		}

@@ -14,21 +14,21 @@ import (
 )
 
 // Tokens are looked at after a provider is asked, and before the other rules.
-func TestOrderOfFilters(t *testing.T) {
-	target := helloworld
-	target.Providers = provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
+func TestHTTPFilterOrder(t *testing.T) {
+	target := helloworldTarget
+	target.Providers = parseProviders(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`)
 	var got []string
-	for _, f := range compiled(t, target, policyOf(t, "default", forHelloworld), ask("p")).HTTPFilters(&hcmv3.HttpFilter{Name: jwtFilter}) {
+	for _, f := range mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs), customPolicy("p")).HTTPFilters(&hcmv3.HttpFilter{Name: jwtFilterName}) {
 		got = append(got, f.GetName())
 	}
-	if want := []string{httpRBACFilter, httpExtAuthz, jwtFilter, httpRBACFilter}; !slices.Equal(got, want) {
+	if want := []string{httpRBACFilter, httpExtAuthz, jwtFilterName, httpRBACFilter}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
 
 // The same rules are the same bytes, although they are a map: otherwise a proxy would take them for new ones.
-func TestFiltersAreAlwaysTheSameBytes(t *testing.T) {
-	rules := compiled(t, helloworld, policyOf(t, "default", forHelloworld+`, rules: [`+strings.Repeat("{}, ", 30)+`{}]`))
+func TestFiltersMarshalDeterministically(t *testing.T) {
+	rules := mustCompile(t, helloworldTarget, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [`+strings.Repeat("{}, ", 30)+`{}]`))
 	packed := func() []byte { return rules.HTTPFilters()[0].GetTypedConfig().GetValue() }
 	first := packed()
 	for range 10 {
@@ -39,22 +39,22 @@ func TestFiltersAreAlwaysTheSameBytes(t *testing.T) {
 }
 
 // Rules that a caller has made, and that cannot be packed, never become an empty filter: that would let everybody in.
-func TestFiltersThatCannotBePacked(t *testing.T) {
+func TestUnmarshalableRulesPanic(t *testing.T) {
 	defer func() {
 		if got := fmt.Sprint(recover()); !strings.Contains(got, "UTF-8") {
 			t.Errorf("panic: %s", got)
 		}
 	}()
-	rules := Rules{Allow: Pair{Enforced: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"\xff": never()}}}}
+	rules := Rules{Allow: Pair{Enforced: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"\xff": neverMatchingPolicy()}}}}
 	rules.HTTPFilters()
 }
 
 // Chain refuses what a waypoint refuses, and on a TCP port that is more.
-func TestChainsThatAreRefused(t *testing.T) {
-	target := helloworld
+func TestChainRejectsInvalidRules(t *testing.T) {
+	target := helloworldTarget
 	target.Unvalidated = true
-	template := compiled(t, target, policyOf(t, "default", forHelloworld+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
-	headers := compiled(t, target, policyOf(t, "default", forHelloworld+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
+	template := mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
+	headers := mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	headers.tcp = true
 	for want, rules := range map[string]*Rules{"** must be the last wildcard": template, "headers are not available in a network filter": headers} {
 		if chain, err := rules.Chain(); chain != nil || err == nil || !strings.Contains(err.Error(), want) {
@@ -64,16 +64,16 @@ func TestChainsThatAreRefused(t *testing.T) {
 }
 
 // Under older releases a condition on the host reads it letter for letter, in a dry run too.
-func TestCaseOfTheHost(t *testing.T) {
-	p := policyOf(t, "default", forHelloworld+`, action: DENY, rules: [{when: [{key: "request.headers[host]", values: [admin.example]}]}]`)
+func TestHostCaseSensitivityByVersion(t *testing.T) {
+	p := parsePolicy(t, "default", helloworldTargetRefs+`, action: DENY, rules: [{when: [{key: "request.headers[host]", values: [admin.example]}]}]`)
 	for _, c := range []struct {
 		version Version
 		host    string
 		allowed bool
 	}{{V127, "admin.example", false}, {V127, "ADMIN.example", true}, {Newest, "ADMIN.example", false}} {
-		target := helloworld
+		target := helloworldTarget
 		target.Version = c.version
-		stage := chainOf(t, target, p, asDryRun(p))[0]
+		stage := mustCompileChain(t, target, p, asDryRun(p))[0]
 		r := &authz.Request{HTTP: true, Authority: c.host}
 		if enforced, shadow := stage.Enforced.Decide(r).Allowed, stage.Shadow.Decide(r).Allowed; enforced != c.allowed || shadow != c.allowed {
 			t.Errorf("%v, %s: allowed %v, by the dry run %v", c.version, c.host, enforced, shadow)

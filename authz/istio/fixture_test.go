@@ -17,7 +17,7 @@ import (
 )
 
 // settings of a fixture's target, over those that all have.
-type settings struct {
+type targetSettings struct {
 	Version, WaypointNamespace string
 	TrustDomains               []string
 	Unvalidated                bool
@@ -29,7 +29,7 @@ type settings struct {
 	Workload                   *Workload // a pod behind its ztunnel, in the place of the waypoint
 }
 
-func (s settings) target(t *testing.T) Target {
+func (s targetSettings) toTarget(t *testing.T) Target {
 	t.Helper()
 	v, err := ParseVersion(s.Version)
 	if err != nil {
@@ -71,12 +71,12 @@ func (s settings) target(t *testing.T) Target {
 func TestFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
-		var s settings
+		var s targetSettings
 		if err := yaml.UnmarshalStrict([]byte(sections["target"]), &s); err != nil {
 			t.Fatal(err)
 		}
-		tgt := s.target(t)
-		policies, authentications := readPolicies(t, sections["policies"])
+		tgt := s.toTarget(t)
+		policies, authentications := parsePolicies(t, sections["policies"])
 		var out strings.Builder
 		out.WriteString(prose)
 		if sections["target"] != "" {
@@ -86,7 +86,7 @@ func TestFixtures(t *testing.T) {
 		if len(policies) > 0 {
 			for _, layer := range []string{"http", "tcp"} {
 				tgt.TCP = layer == "tcp"
-				fmt.Fprintf(&out, "-- %s --\n%s", layer, render(t, policies, tgt))
+				fmt.Fprintf(&out, "-- %s --\n%s", layer, renderRules(t, policies, tgt))
 			}
 		}
 		if len(authentications) > 0 {
@@ -98,7 +98,7 @@ func TestFixtures(t *testing.T) {
 }
 
 // render compiles, and checks that what comes out can be decided with.
-func render(t *testing.T, policies []Policy, tgt Target) string {
+func renderRules(t *testing.T, policies []Policy, tgt Target) string {
 	t.Helper()
 	rules, err := Compile(policies, tgt)
 	if err != nil {
@@ -162,7 +162,7 @@ func writeFilter(t *testing.T, out *strings.Builder, name string, config *anypb.
 	out.WriteString(name + " " + pretty.String() + "\n")
 }
 
-func readPolicies(t testing.TB, text string) (policies []Policy, authentications []RequestAuthentication) {
+func parsePolicies(t testing.TB, text string) (policies []Policy, authentications []RequestAuthentication) {
 	t.Helper()
 	for _, doc := range strings.Split(text, "\n---\n") {
 		var o struct {

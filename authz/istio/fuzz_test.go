@@ -24,7 +24,7 @@ func FuzzCompile(f *testing.F) {
 			f.Fatal(err)
 		}
 		_, sections := fixture.Parse(string(raw))
-		policies, _ := readPolicies(f, sections["policies"])
+		policies, _ := parsePolicies(f, sections["policies"])
 		for i := range policies {
 			wire, err := proto.Marshal(policies[i].Spec)
 			if err != nil {
@@ -42,7 +42,7 @@ func FuzzCompile(f *testing.F) {
 		if dry {
 			p.Annotations = map[string]string{DryRun: "true"}
 		}
-		target := helloworld
+		target := helloworldTarget
 		target.Gateway = Object{Namespace: "default", Name: "waypoint"}
 		target.Version = []Version{V124, V127, V132}[choice%3]
 		target.TCP, target.Unvalidated = choice&4 != 0, choice&8 != 0

@@ -50,7 +50,7 @@ func (a *Authentication) HTTPFilter() *hcmv3.HttpFilter {
 	if a.Config == nil {
 		return nil
 	}
-	return httpFilter(jwtFilter, a.Config)
+	return httpFilter(jwtFilterName, a.Config)
 }
 
 // Authenticate translates the RequestAuthentications that apply to the target: they attach as policies do. Give the objects
@@ -63,15 +63,15 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 	var found []*RequestAuthentication
 	for i := range objects {
 		o := &objects[i]
-		if problems := o.problems(&t); len(problems) > 0 {
+		if problems := o.attachmentErrors(&t); len(problems) > 0 {
 			errs = append(errs, problems...)
 			continue
 		}
-		if why := t.excludes("RequestAuthentication", o.Namespace, o.Spec); why != "" {
-			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, why})
+		if reason := t.exclusionReason("RequestAuthentication", o.Namespace, o.Spec); reason != "" {
+			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, reason})
 			continue
 		}
-		errs = append(errs, o.ruleProblems(&t)...)
+		errs = append(errs, o.ruleErrors(&t)...)
 		found = append(found, o)
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -84,42 +84,42 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 		}
 		return out, nil
 	}
-	return out, out.build(t.sorted(found), &t)
+	return out, out.buildConfig(t.sortedJWTRules(found), &t)
 }
 
-func (o *RequestAuthentication) wrap(err error) error {
+func (o *RequestAuthentication) wrapError(err error) error {
 	return fmt.Errorf("RequestAuthentication %s/%s: %w", o.Namespace, o.Name, err)
 }
 
-func (o *RequestAuthentication) problems(t *Target) []error {
+func (o *RequestAuthentication) attachmentErrors(t *Target) []error {
 	if _, err := proto.Marshal(o.Spec); err != nil {
-		return []error{o.wrap(errors.New("contains invalid UTF-8"))}
+		return []error{o.wrapError(errors.New("contains invalid UTF-8"))}
 	}
-	c := checker{version: t.Version, wrap: o.wrap}
+	c := validator{version: t.Version, wrapError: o.wrapError}
 	if !t.Unvalidated {
-		c.attachment(o.Spec)
+		c.checkAttachment(o.Spec)
 	}
 	return c.errs
 }
 
-func (o *RequestAuthentication) ruleProblems(t *Target) []error {
-	c := checker{version: t.Version, wrap: o.wrap}
+func (o *RequestAuthentication) ruleErrors(t *Target) []error {
+	c := validator{version: t.Version, wrapError: o.wrapError}
 	for i, r := range o.Spec.GetJwtRules() {
-		c.jwtRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
+		c.checkJWTRule(fmt.Sprintf("jwtRules[%d]", i), r, t.Unvalidated)
 	}
 	return c.errs
 }
 
 // tokenRule is a rule with where it is from.
-type tokenRule struct {
+type sourcedJWTRule struct {
 	*securityv1beta1.JWTRule
-	from *RequestAuthentication
-	path string
+	owner *RequestAuthentication
+	path  string
 }
 
 // sorted lists the rules by issuer. Before, they stand in the order in which istiod looks for objects: in the waypoint's
 // namespace, in the root namespace, in those of the services.
-func (t *Target) sorted(objects []*RequestAuthentication) []tokenRule {
+func (t *Target) sortedJWTRules(objects []*RequestAuthentication) []sourcedJWTRule {
 	namespaces := []string{t.Gateway.Namespace, t.RootNamespace}
 	for _, o := range t.Objects {
 		namespaces = append(namespaces, o.Namespace)
@@ -127,23 +127,23 @@ func (t *Target) sorted(objects []*RequestAuthentication) []tokenRule {
 	slices.SortStableFunc(objects, func(a, b *RequestAuthentication) int {
 		return cmp.Compare(slices.Index(namespaces, a.Namespace), slices.Index(namespaces, b.Namespace))
 	})
-	var out []tokenRule
+	var out []sourcedJWTRule
 	for _, o := range objects {
 		for i, r := range o.Spec.GetJwtRules() {
 			if r != nil {
-				out = append(out, tokenRule{r, o, fmt.Sprintf("jwtRules[%d]", i)})
+				out = append(out, sourcedJWTRule{r, o, fmt.Sprintf("jwtRules[%d]", i)})
 			}
 		}
 	}
 	// The order of rules of one issuer is what the algorithm makes it; istiod has the same one.
-	slices.SortFunc(out, func(a, b tokenRule) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
+	slices.SortFunc(out, func(a, b sourcedJWTRule) int { return cmp.Compare(a.GetIssuer(), b.GetIssuer()) })
 	return out
 }
 
 // build makes one provider of each rule. A request has to satisfy one of them or, for each, bring no token where that one
 // looks for it: so providers that look in the same place do not refuse each other's tokens. When a token is required,
 // that of one provider is not enough: the request has to satisfy each.
-func (a *Authentication) build(rules []tokenRule, t *Target) error {
+func (a *Authentication) buildConfig(rules []sourcedJWTRule, t *Target) error {
 	if len(rules) == 0 {
 		return nil
 	}
@@ -151,9 +151,9 @@ func (a *Authentication) build(rules []tokenRule, t *Target) error {
 	var anyOf, each []*jwtv3.JwtRequirement
 	required := false
 	for i, r := range rules {
-		p, err := a.provider(r, t)
+		p, err := a.buildProvider(r, t)
 		if err != nil {
-			return r.from.wrap(fmt.Errorf("%s.%w", r.path, err))
+			return r.owner.wrapError(fmt.Errorf("%s.%w", r.path, err))
 		}
 		name := "origins-" + strconv.Itoa(i)
 		config.Providers[name] = p
@@ -187,11 +187,11 @@ func requiresAny(list ...*jwtv3.JwtRequirement) *jwtv3.JwtRequirement {
 	return &jwtv3.JwtRequirement{RequiresType: &jwtv3.JwtRequirement_RequiresAny{RequiresAny: &jwtv3.JwtRequirementOrList{Requirements: list}}}
 }
 
-func (a *Authentication) provider(r tokenRule, t *Target) (*jwtv3.JwtProvider, error) {
+func (a *Authentication) buildProvider(r sourcedJWTRule, t *Target) (*jwtv3.JwtProvider, error) {
 	p := &jwtv3.JwtProvider{
 		Issuer: r.GetIssuer(), Audiences: r.GetAudiences(),
 		Forward: r.GetForwardOriginalToken(), ForwardPayloadHeader: r.GetOutputPayloadToHeader(),
-		PayloadInMetadata: jwtPayload, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{SpaceDelimitedClaims: spaceDelimited(r, t.Version)},
+		PayloadInMetadata: jwtPayloadKey, NormalizePayloadInMetadata: &jwtv3.JwtProvider_NormalizePayload{SpaceDelimitedClaims: spaceDelimitedClaims(r, t.Version)},
 		ClearRouteCache: true, // routes of a waypoint may match on claims
 		FromParams:      r.GetFromParams(), FromCookies: r.GetFromCookies(),
 	}
@@ -201,18 +201,18 @@ func (a *Authentication) provider(r tokenRule, t *Target) (*jwtv3.JwtProvider, e
 	for _, h := range r.GetFromHeaders() {
 		p.FromHeaders = append(p.FromHeaders, &jwtv3.JwtHeader{Name: h.GetName(), ValuePrefix: h.GetPrefix()})
 	}
-	if remote := t.remoteKeys(r.JWTRule); remote != nil {
+	if remote := t.remoteJWKS(r.JWTRule); remote != nil {
 		p.JwksSourceSpecifier = &jwtv3.JwtProvider_RemoteJwks{RemoteJwks: remote}
 		return p, nil
 	}
-	keys, err := a.keys(r, t)
+	keys, err := a.inlineJWKS(r, t)
 	p.JwksSourceSpecifier = &jwtv3.JwtProvider_LocalJwks{LocalJwks: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: keys}}}
 	return p, err
 }
 
 // spaceDelimited lists the claims that are lists in one string, such as an OAuth scope.
-func spaceDelimited(r tokenRule, v Version) []string {
-	if !v.spaceDelimitedClaims() {
+func spaceDelimitedClaims(r sourcedJWTRule, v Version) []string {
+	if !v.supportsSpaceDelimitedClaims() {
 		return []string{"scope", "permission"}
 	}
 	claims := append([]string{"permission", "scope"}, r.GetSpaceDelimitedClaims()...)
@@ -221,47 +221,47 @@ func spaceDelimited(r tokenRule, v Version) []string {
 }
 
 // headerName is what the API allows as the name of a header to write.
-var headerName = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
+var headerNameRegexp = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 
 // jwtRule checks a rule as istiod's admission webhook does.
-func (c *checker) jwtRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
-	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.spaceDelimitedClaims() {
-		c.add(path+".spaceDelimitedClaims", fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
+func (c *validator) checkJWTRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
+	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.supportsSpaceDelimitedClaims() {
+		c.addError(path+".spaceDelimitedClaims", fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
 	}
-	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.requiredTokens() {
-		c.add(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
+	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.supportsRequiredTokens() {
+		c.addError(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
 	}
 	if unvalidated {
 		return
 	}
-	c.values(path+".audiences", r.GetAudiences(), nil)
+	c.checkValues(path+".audiences", r.GetAudiences(), nil)
 	if r.GetIssuer() == "" && r.GetJwksUri() == "" {
-		c.add(path+".issuer", errors.New("issuer or jwksUri must be set"))
+		c.addError(path+".issuer", errors.New("issuer or jwksUri must be set"))
 	}
 	if r.GetJwksUri() != "" {
-		_, _, err := keyServer(r.GetJwksUri())
-		c.add(path+".jwksUri", err)
+		_, _, err := parseJWKSURI(r.GetJwksUri())
+		c.addError(path+".jwksUri", err)
 	}
 	if keys := r.GetJwks(); keys != "" && json.Unmarshal([]byte(keys), &map[string]any{}) != nil {
-		c.add(path+".jwks", errors.New("must be a JSON Web Key Set (a JSON object)"))
+		c.addError(path+".jwks", errors.New("must be a JSON Web Key Set (a JSON object)"))
 	}
 	for i, h := range r.GetFromHeaders() {
 		if h.GetName() == "" {
-			c.add(fmt.Sprintf("%s.fromHeaders[%d].name", path, i), errors.New("empty"))
+			c.addError(fmt.Sprintf("%s.fromHeaders[%d].name", path, i), errors.New("empty"))
 		}
 	}
-	c.values(path+".fromParams", r.GetFromParams(), nil)
-	c.values(path+".fromCookies", r.GetFromCookies(), nil)
+	c.checkValues(path+".fromParams", r.GetFromParams(), nil)
+	c.checkValues(path+".fromCookies", r.GetFromCookies(), nil)
 	for i, h := range r.GetOutputClaimToHeaders() {
 		at := fmt.Sprintf("%s.outputClaimToHeaders[%d]", path, i)
 		switch {
 		case h.GetHeader() == "" || h.GetClaim() == "":
-			c.add(at, errors.New("header and claim must both be set"))
-		case !headerName.MatchString(h.GetHeader()):
-			c.add(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
+			c.addError(at, errors.New("header and claim must both be set"))
+		case !headerNameRegexp.MatchString(h.GetHeader()):
+			c.addError(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}
 	if d := r.GetTimeout(); d != nil && (d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
-		c.add(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
+		c.addError(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
 	}
 }

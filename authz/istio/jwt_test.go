@@ -10,7 +10,7 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 )
 
-func TestOnlyHTTPHasTokens(t *testing.T) {
+func TestNoJWTFilterOnTCPPorts(t *testing.T) {
 	tokens := []RequestAuthentication{{Namespace: "default", Name: "tokens", Spec: &securityv1beta1.RequestAuthentication{
 		TargetRefs: []*typev1beta1.PolicyTargetReference{{Kind: "Service", Name: "db"}},
 		JwtRules:   []*securityv1beta1.JWTRule{{Issuer: "https://issuer.example", JwksUri: "https://issuer.example/keys"}},
@@ -27,19 +27,19 @@ func TestOnlyHTTPHasTokens(t *testing.T) {
 }
 
 // tokensOf reads a RequestAuthentication named tokens, of which the fields of the spec are given.
-func tokensOf(t *testing.T, namespace, fields string) RequestAuthentication {
+func parseRequestAuthentication(t *testing.T, namespace, fields string) RequestAuthentication {
 	t.Helper()
-	_, objects := readPolicies(t, fmt.Sprintf("{kind: RequestAuthentication, metadata: {namespace: %s, name: tokens}, spec: {%s}}", namespace, fields))
+	_, objects := parsePolicies(t, fmt.Sprintf("{kind: RequestAuthentication, metadata: {namespace: %s, name: tokens}, spec: {%s}}", namespace, fields))
 	return objects[0]
 }
 
 // A ztunnel sees no requests, and an object without rules asks for nothing.
-func TestNoTokenIsLookedAt(t *testing.T) {
+func TestNoJWTFilterForZtunnelOrEmptyRules(t *testing.T) {
 	for fields, target := range map[string]Target{
 		`jwtRules: [{issuer: a, jwks: "{}"}]`: {Workload: &Workload{Namespace: "default", Mode: Ambient}},
-		forHelloworld:                         helloworld,
+		helloworldTargetRefs:                  helloworldTarget,
 	} {
-		a, err := Authenticate([]RequestAuthentication{tokensOf(t, "default", fields)}, target)
+		a, err := Authenticate([]RequestAuthentication{parseRequestAuthentication(t, "default", fields)}, target)
 		if err != nil || a.Config != nil {
 			t.Errorf("%s: %+v, %v", fields, a, err)
 		}
@@ -47,7 +47,7 @@ func TestNoTokenIsLookedAt(t *testing.T) {
 }
 
 // What the API server refuses of a rule. Target.Unvalidated takes it.
-func TestRefusedTokenRules(t *testing.T) {
+func TestInvalidJWTRulesAreRejected(t *testing.T) {
 	const timeout = "timeout: must be a whole number of milliseconds, at least 1ms"
 	for fields, want := range map[string]string{
 		`timeout: 0.001s`:                     "",
@@ -61,9 +61,9 @@ func TestRefusedTokenRules(t *testing.T) {
 
 		`jwksUri: "http://a:99999999999999999999/"`: `jwksUri: strconv.Atoi: parsing "99999999999999999999": value out of range`,
 	} {
-		objects := []RequestAuthentication{tokensOf(t, "default", forHelloworld+`, jwtRules: [{issuer: a, jwks: "{}", `+fields+`}]`)}
-		target := helloworld
-		if _, err := Authenticate(objects, target); problem(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
+		objects := []RequestAuthentication{parseRequestAuthentication(t, "default", helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}", `+fields+`}]`)}
+		target := helloworldTarget
+		if _, err := Authenticate(objects, target); errorWithoutPrefix(err, "RequestAuthentication default/tokens: jwtRules[0].") != want {
 			t.Errorf("%s: %v, want %q", fields, err, want)
 		}
 		target.Unvalidated = true
@@ -74,9 +74,9 @@ func TestRefusedTokenRules(t *testing.T) {
 }
 
 // Where it cannot be told what an object is for, that alone is said of it.
-func TestRefusedAuthentications(t *testing.T) {
+func TestInvalidRequestAuthenticationsAreRejected(t *testing.T) {
 	valid := func() RequestAuthentication {
-		return tokensOf(t, "default", forHelloworld+`, jwtRules: [{issuer: a, jwks: "{}"}]`)
+		return parseRequestAuthentication(t, "default", helloworldTargetRefs+`, jwtRules: [{issuer: a, jwks: "{}"}]`)
 	}
 	notText, noTime := valid(), valid()
 	notText.Spec.JwtRules[0].Issuer = "\xff"
@@ -84,25 +84,25 @@ func TestRefusedAuthentications(t *testing.T) {
 	for want, o := range map[string]RequestAuthentication{
 		"contains invalid UTF-8": notText,
 		"jwtRules[0].timeout: must be a whole number of milliseconds, at least 1ms": noTime,
-		"targetRefs: only one of selector, targetRef and targetRefs may be set":     tokensOf(t, "default", forHelloworld+`, selector: {}, jwtRules: [{}]`),
+		"targetRefs: only one of selector, targetRef and targetRefs may be set":     parseRequestAuthentication(t, "default", helloworldTargetRefs+`, selector: {}, jwtRules: [{}]`),
 	} {
-		if _, err := Authenticate([]RequestAuthentication{o}, helloworld); problem(err, "RequestAuthentication default/tokens: ") != want {
+		if _, err := Authenticate([]RequestAuthentication{o}, helloworldTarget); errorWithoutPrefix(err, "RequestAuthentication default/tokens: ") != want {
 			t.Errorf("%v, want %q", err, want)
 		}
 	}
 }
 
 // Rules of one issuer stand in the order in which istiod finds them: the waypoint's namespace, the root namespace, the service's.
-func TestOrderOfTokenRules(t *testing.T) {
+func TestJWTRuleOrder(t *testing.T) {
 	object := func(namespace, ref string) RequestAuthentication {
-		return tokensOf(t, namespace, ref+`, jwtRules: [{issuer: a, jwks: "{}", audiences: [`+namespace+`]}]`)
+		return parseRequestAuthentication(t, namespace, ref+`, jwtRules: [{issuer: a, jwks: "{}", audiences: [`+namespace+`]}]`)
 	}
-	target := helloworld
+	target := helloworldTarget
 	target.Gateway = Object{Namespace: "infra", Name: "waypoint"}
 	a, err := Authenticate([]RequestAuthentication{
-		object("default", forHelloworld),
+		object("default", helloworldTargetRefs),
 		object("istio-system", `targetRefs: [{group: gateway.networking.k8s.io, kind: GatewayClass, name: istio-waypoint}]`),
-		object("infra", forWaypoint),
+		object("infra", waypointTargetRefs),
 	}, target)
 	if err != nil {
 		t.Fatal(err)
@@ -117,8 +117,8 @@ func TestOrderOfTokenRules(t *testing.T) {
 // Since 1.28 istiod sorts the claims that are lists in one string, and takes more of them.
 func TestSpaceDelimitedClaims(t *testing.T) {
 	for v, want := range map[Version][]string{V127: {"scope", "permission"}, Newest: {"permission", "roles", "scope"}} {
-		rule := tokenRule{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}
-		if got := spaceDelimited(rule, v); !slices.Equal(got, want) {
+		rule := sourcedJWTRule{JWTRule: &securityv1beta1.JWTRule{SpaceDelimitedClaims: []string{"scope", "roles"}}}
+		if got := spaceDelimitedClaims(rule, v); !slices.Equal(got, want) {
 			t.Errorf("%v: %v, want %v", v, got, want)
 		}
 	}

@@ -17,34 +17,34 @@ import (
 )
 
 // operation lists what a `to` says, in the order in which istiod writes it.
-func (t *translator) operation(path string, o *securityv1beta1.Operation) []field[*rbacv3.Permission] {
-	return []field[*rbacv3.Permission]{
-		{path: path + ".hosts", values: o.GetHosts(), not: o.GetNotHosts(), httpOnly: true, match: host},
-		{path: path + ".methods", values: o.GetMethods(), not: o.GetNotMethods(), httpOnly: true, match: t.method},
-		{path: path + ".paths", values: o.GetPaths(), not: o.GetNotPaths(), httpOnly: true, match: urlPath},
-		{path: path + ".ports", values: o.GetPorts(), not: o.GetNotPorts(), match: destinationPort},
+func (t *ruleTranslator) operationFields(path string, o *securityv1beta1.Operation) []ruleField[*rbacv3.Permission] {
+	return []ruleField[*rbacv3.Permission]{
+		{path: path + ".hosts", values: o.GetHosts(), notValues: o.GetNotHosts(), httpOnly: true, matchValue: hostPermission},
+		{path: path + ".methods", values: o.GetMethods(), notValues: o.GetNotMethods(), httpOnly: true, matchValue: t.methodPermission},
+		{path: path + ".paths", values: o.GetPaths(), notValues: o.GetNotPaths(), httpOnly: true, matchValue: pathPermission},
+		{path: path + ".ports", values: o.GetPorts(), notValues: o.GetNotPorts(), matchValue: portPermission},
 	}
 }
 
 // permissionCondition translates a condition on an attribute of what is asked for; ok is false for any other attribute.
-func permissionCondition(path string, c *securityv1beta1.Condition) (f field[*rbacv3.Permission], ok bool) {
-	f = field[*rbacv3.Permission]{path: path, values: c.GetValues(), not: c.GetNotValues()}
+func permissionCondition(path string, c *securityv1beta1.Condition) (f ruleField[*rbacv3.Permission], ok bool) {
+	f = ruleField[*rbacv3.Permission]{path: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
 	case key == "destination.ip":
-		f.match = destinationIP
+		f.matchValue = destinationIPPermission
 	case key == "destination.port":
-		f.match = destinationPort
+		f.matchValue = portPermission
 	case key == "connection.sni":
-		f.match = func(v string) (*rbacv3.Permission, error) {
-			return &rbacv3.Permission{Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: text(v)}}, nil
+		f.matchValue = func(v string) (*rbacv3.Permission, error) {
+			return &rbacv3.Permission{Rule: &rbacv3.Permission_RequestedServerName{RequestedServerName: wildcardMatcher(v)}}, nil
 		}
 	case strings.HasPrefix(key, "experimental.envoy.filters."):
-		f.all = func(values []string) (*rbacv3.Permission, error) {
+		f.matchAllValues = func(values []string) (*rbacv3.Permission, error) {
 			filter, name, ok := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(key, "experimental."), "]"), "[")
 			if !ok {
 				return nil, fmt.Errorf("invalid key %q: expected experimental.envoy.filters.<filter>[<key>]", key)
 			}
-			return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: metadata(filter, []string{name}, filterValue(values))}}, nil
+			return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: metadataMatcher(filter, []string{name}, filterMetadataMatcher(values))}}, nil
 		}
 	default:
 		return f, false
@@ -53,49 +53,51 @@ func permissionCondition(path string, c *securityv1beta1.Condition) (f field[*rb
 }
 
 // filterValue matches a value of a filter's metadata: "[v]" an element of a list, "v" a string.
-func filterValue(values []string) *matcherv3.ValueMatcher {
+func filterMetadataMatcher(values []string) *matcherv3.ValueMatcher {
 	var list []*matcherv3.ValueMatcher
 	for _, v := range values {
 		if strings.HasPrefix(v, "[") && strings.HasSuffix(v, "]") {
-			list = append(list, oneOf(stringValue(strings.Trim(v, "[]"))))
+			list = append(list, listElementMatcher(wildcardValueMatcher(strings.Trim(v, "[]"))))
 		} else {
-			list = append(list, stringValue(v))
+			list = append(list, wildcardValueMatcher(v))
 		}
 	}
-	return anyOf(list)
+	return orValueMatcher(list)
 }
 
-func host(v string) (*rbacv3.Permission, error) {
+func hostPermission(v string) (*rbacv3.Permission, error) {
 	// Host names are the same in either case (RFC 9110 section 4.2.3).
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: anyCase(headerMatcher(":authority", v))}}, nil
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: withIgnoreCase(headerMatcher(":authority", v))}}, nil
 }
 
-func (t *translator) method(v string) (*rbacv3.Permission, error) {
+func (t *ruleTranslator) methodPermission(v string) (*rbacv3.Permission, error) {
 	m := headerMatcher(":method", v)
-	if t.target.Version.anyCaseMethods() {
-		m = anyCase(m)
+	if t.target.Version.ignoresMethodCase() {
+		m = withIgnoreCase(m)
 	}
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: m}}, nil
 }
 
 // isTemplate tells whether a path is a template rather than a value with a wildcard at one end.
-func isTemplate(v string) bool { return strings.Contains(v, "{*}") || strings.Contains(v, "{**}") }
+func isPathTemplate(v string) bool { return strings.Contains(v, "{*}") || strings.Contains(v, "{**}") }
 
 // envoyTemplate writes a template as Envoy does, without the braces.
-func envoyTemplate(v string) string { return strings.NewReplacer("{*}", "*", "{**}", "**").Replace(v) }
+func toEnvoyTemplate(v string) string {
+	return strings.NewReplacer("{*}", "*", "{**}", "**").Replace(v)
+}
 
-func urlPath(v string) (*rbacv3.Permission, error) {
-	if isTemplate(v) {
-		a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: envoyTemplate(v)})
+func pathPermission(v string) (*rbacv3.Permission, error) {
+	if isPathTemplate(v) {
+		a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: toEnvoyTemplate(v)})
 		if err != nil {
 			return nil, err
 		}
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_UriTemplate{UriTemplate: &corev3.TypedExtensionConfig{Name: "uri-template", TypedConfig: a}}}, nil
 	}
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: text(v)}}}}, nil
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: wildcardMatcher(v)}}}}, nil
 }
 
-func destinationPort(v string) (*rbacv3.Permission, error) {
+func portPermission(v string) (*rbacv3.Permission, error) {
 	n, err := strconv.ParseUint(v, 10, 16)
 	if err != nil {
 		return nil, fmt.Errorf("invalid port %q: must be between 0 and 65535", v)
@@ -103,8 +105,8 @@ func destinationPort(v string) (*rbacv3.Permission, error) {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: uint32(n)}}, nil
 }
 
-func destinationIP(v string) (*rbacv3.Permission, error) {
-	c, err := cidr(v)
+func destinationIPPermission(v string) (*rbacv3.Permission, error) {
+	c, err := parseCIDR(v)
 	if err != nil {
 		return nil, err
 	}
@@ -112,7 +114,7 @@ func destinationIP(v string) (*rbacv3.Permission, error) {
 }
 
 // cidr reads an address or a range. The zone of an address is left out.
-func cidr(v string) (*corev3.CidrRange, error) {
+func parseCIDR(v string) (*corev3.CidrRange, error) {
 	var p netip.Prefix
 	var err error
 	if strings.Contains(v, "/") {
@@ -129,7 +131,7 @@ func cidr(v string) (*corev3.CidrRange, error) {
 }
 
 // anyCase makes a matcher ignore case.
-func anyCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
+func withIgnoreCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	if s := m.GetStringMatch(); s != nil {
 		s.IgnoreCase = true
 	}
@@ -141,5 +143,5 @@ func headerMatcher(name, v string) *routev3.HeaderMatcher {
 	if v == "*" {
 		return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}}
 	}
-	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text(v)}}
+	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: wildcardMatcher(v)}}
 }

@@ -30,33 +30,33 @@ type (
 )
 
 // provider is an extension provider for external authorization, over HTTP or over gRPC.
-type provider struct {
+type extAuthzProvider struct {
 	err error // why it cannot be asked
 
-	overHTTP *httpProvider
-	overGRPC *grpcProvider
-	hostname string
-	cluster  string
-	onError  *typev3.HttpStatus
+	httpConfig    *httpProvider
+	grpcConfig    *grpcProvider
+	hostname      string
+	cluster       string
+	statusOnError *typev3.HttpStatus
 }
 
 // resolve reads the target's providers by name. Providers for anything but external authorization do not count.
-func resolve(t *Target) map[string]*provider {
-	out := map[string]*provider{}
+func resolveProviders(t *Target) map[string]*extAuthzProvider {
+	out := map[string]*extAuthzProvider{}
 	for _, config := range t.Providers {
-		p := &provider{overHTTP: config.GetEnvoyExtAuthzHttp(), overGRPC: config.GetEnvoyExtAuthzGrpc()}
+		p := &extAuthzProvider{httpConfig: config.GetEnvoyExtAuthzHttp(), grpcConfig: config.GetEnvoyExtAuthzGrpc()}
 		var errs []error
 		switch {
-		case p.overHTTP != nil:
-			errs = append(p.connect(t, p.overHTTP.GetService(), p.overHTTP.GetPort(), p.overHTTP.GetStatusOnError()), checkHTTP(p.overHTTP)...)
-		case p.overGRPC != nil:
-			errs = p.connect(t, p.overGRPC.GetService(), p.overGRPC.GetPort(), p.overGRPC.GetStatusOnError())
+		case p.httpConfig != nil:
+			errs = append(p.resolveService(t, p.httpConfig.GetService(), p.httpConfig.GetPort(), p.httpConfig.GetStatusOnError()), validateHTTPProvider(p.httpConfig)...)
+		case p.grpcConfig != nil:
+			errs = p.resolveService(t, p.grpcConfig.GetService(), p.grpcConfig.GetPort(), p.grpcConfig.GetStatusOnError())
 		default:
 			continue
 		}
 		if config.GetName() == "" {
 			errs = append(errs, errors.New("name is required"))
-		} else if t.Version.manyProviders() && !isProviderName(config.GetName()) {
+		} else if t.Version.groupsByProvider() && !isValidProviderName(config.GetName()) {
 			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and "+
 				"hyphens, and must not start or end with a hyphen", config.GetName()))
 		}
@@ -73,13 +73,13 @@ func resolve(t *Target) map[string]*provider {
 }
 
 // connect finds the cluster and what to answer when the provider fails.
-func (p *provider) connect(t *Target, service string, port uint32, onError string) (errs []error) {
+func (p *extAuthzProvider) resolveService(t *Target, service string, port uint32, onError string) (errs []error) {
 	if port < 1 || port > 65535 {
 		errs = append(errs, fmt.Errorf("invalid port %d: must be between 1 and 65535", port))
 	}
-	host, err := t.lookUp(service)
+	host, err := t.lookupHost(service)
 	if err == nil {
-		err = checkService(service)
+		err = validateServiceName(service)
 	}
 	if err != nil {
 		errs = append(errs, err)
@@ -90,7 +90,7 @@ func (p *provider) connect(t *Target, service string, port uint32, onError strin
 		if _, known := typev3.StatusCode_name[int32(code)]; err != nil || !known {
 			errs = append(errs, fmt.Errorf("statusOnError: %q is not an HTTP status code that Envoy supports", onError))
 		}
-		p.onError = &typev3.HttpStatus{Code: typev3.StatusCode(code)}
+		p.statusOnError = &typev3.HttpStatus{Code: typev3.StatusCode(code)}
 	}
 	return errs
 }
@@ -101,7 +101,7 @@ func outboundCluster(host string, port uint32) string {
 }
 
 // lookUp finds a service by its host name, or by namespace/hostname.
-func (t *Target) lookUp(service string) (host string, err error) {
+func (t *Target) lookupHost(service string) (host string, err error) {
 	namespace, host, found := strings.Cut(service, "/")
 	if !found {
 		namespace, host = "", service
@@ -121,10 +121,10 @@ func (t *Target) lookUp(service string) (host string, err error) {
 }
 
 // label is a part of a host name.
-var label = regexp.MustCompile(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
+var dnsLabelRegexp = regexp.MustCompile(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`)
 
 // checkService checks the form of a provider's service: a host name, an IP address, or namespace/hostname.
-func checkService(service string) error {
+func validateServiceName(service string) error {
 	bad := fmt.Errorf("service: %q must be a hostname or namespace/hostname", service)
 	namespace, host, found := strings.Cut(service, "/")
 	if !found {
@@ -134,10 +134,10 @@ func checkService(service string) error {
 		return bad
 	}
 	ns := strings.TrimPrefix(namespace, "~")
-	if namespace == "" || ns != "" && ns != "*" && ns != "." && !label.MatchString(ns) {
+	if namespace == "" || ns != "" && ns != "*" && ns != "." && !dnsLabelRegexp.MatchString(ns) {
 		return bad
 	}
-	if first, rest, ok := strings.Cut(host, "."); host == "*" || ok && (first == "*" || label.MatchString(first)) && isHostname(rest) && len(host) <= 255 {
+	if first, rest, ok := strings.Cut(host, "."); host == "*" || ok && (first == "*" || dnsLabelRegexp.MatchString(first)) && isHostname(rest) && len(host) <= 255 {
 		return nil
 	}
 	return bad
@@ -149,19 +149,19 @@ func isHostname(s string) bool {
 		return false
 	}
 	for i, p := range parts {
-		if !label.MatchString(p) && (p != "" || i < len(parts)-1) {
+		if !dnsLabelRegexp.MatchString(p) && (p != "" || i < len(parts)-1) {
 			return false
 		}
 	}
 	return true
 }
 
-func isProviderName(s string) bool {
+func isValidProviderName(s string) bool {
 	return len(s) <= 63 && strings.Trim(s, "abcdefghijklmnopqrstuvwxyz0123456789-") == "" && !strings.HasPrefix(s, "-") && !strings.HasSuffix(s, "-")
 }
 
 // checkHTTP checks what a provider over HTTP has beside its service.
-func checkHTTP(c *httpProvider) (errs []error) {
+func validateHTTPProvider(c *httpProvider) (errs []error) {
 	if p := c.GetPathPrefix(); p != "" {
 		if _, err := url.Parse(p); err != nil || !strings.HasPrefix(p, "/") {
 			errs = append(errs, fmt.Errorf("pathPrefix: %q must be a path that starts with /", p))
@@ -171,7 +171,7 @@ func checkHTTP(c *httpProvider) (errs []error) {
 		name   string
 		values []string
 	}{
-		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()}, {"includeHeadersInCheck", headersInCheck(c)},
+		{"includeRequestHeadersInCheck", c.GetIncludeRequestHeadersInCheck()}, {"includeHeadersInCheck", legacyHeadersInCheck(c)},
 		{"headersToDownstreamOnDeny", c.GetHeadersToDownstreamOnDeny()}, {"headersToDownstreamOnAllow", c.GetHeadersToDownstreamOnAllow()},
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
 	} {
@@ -184,34 +184,34 @@ func checkHTTP(c *httpProvider) (errs []error) {
 }
 
 // headersInCheck is the older name of includeRequestHeadersInCheck; it counts where the newer one is empty.
-func headersInCheck(c *httpProvider) []string {
+func legacyHeadersInCheck(c *httpProvider) []string {
 	return c.GetIncludeHeadersInCheck() //nolint:staticcheck // deprecated, and still read by istiod
 }
 
 // http makes the filter of an HTTP chain. It asks where a policy with the prefix matched.
-func (p *provider) http(policyPrefix string) *httpextauthzv3.ExtAuthz {
+func (p *extAuthzProvider) httpFilterConfig(policyPrefix string) *httpextauthzv3.ExtAuthz {
 	out := &httpextauthzv3.ExtAuthz{
-		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.onError, FilterEnabledMetadata: enabledBy(httpRBACFilter, policyPrefix),
+		TransportApiVersion: corev3.ApiVersion_V3, StatusOnError: p.statusOnError, FilterEnabledMetadata: extAuthzCondition(httpRBACFilter, policyPrefix),
 	}
-	if c := p.overGRPC; c != nil {
+	if c := p.grpcConfig; c != nil {
 		out.Services = &httpextauthzv3.ExtAuthz_GrpcService{GrpcService: p.grpcService()}
-		out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), buffer(c.GetIncludeRequestBodyInCheck())
+		out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), bufferSettings(c.GetIncludeRequestBodyInCheck())
 		return out
 	}
-	c := p.overHTTP
+	c := p.httpConfig
 	out.Services = &httpextauthzv3.ExtAuthz_HttpService{HttpService: p.httpService()}
-	out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), buffer(c.GetIncludeRequestBodyInCheck())
-	out.AllowedHeaders = headerList(c.GetIncludeRequestHeadersInCheck())
+	out.FailureModeAllow, out.WithRequestBody = c.GetFailOpen(), bufferSettings(c.GetIncludeRequestBodyInCheck())
+	out.AllowedHeaders = headerNameMatchers(c.GetIncludeRequestHeadersInCheck())
 	if out.AllowedHeaders == nil {
-		out.AllowedHeaders = headerList(headersInCheck(c))
+		out.AllowedHeaders = headerNameMatchers(legacyHeadersInCheck(c))
 	}
 	return out
 }
 
-func (p *provider) httpService() *httpextauthzv3.HttpService {
-	c := p.overHTTP
+func (p *extAuthzProvider) httpService() *httpextauthzv3.HttpService {
+	c := p.httpConfig
 	out := &httpextauthzv3.HttpService{PathPrefix: c.GetPathPrefix(), ServerUri: &corev3.HttpUri{
-		Uri: "http://" + p.hostname, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster}, Timeout: patience(c.GetTimeout()),
+		Uri: "http://" + p.hostname, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: p.cluster}, Timeout: timeoutOrDefault(c.GetTimeout()),
 	}}
 	more := c.GetIncludeAdditionalHeadersInCheck()
 	for _, name := range slices.Sorted(maps.Keys(more)) {
@@ -221,9 +221,9 @@ func (p *provider) httpService() *httpextauthzv3.HttpService {
 		out.AuthorizationRequest.HeadersToAdd = append(out.AuthorizationRequest.HeadersToAdd, &corev3.HeaderValue{Key: name, Value: more[name]})
 	}
 	r := &httpextauthzv3.AuthorizationResponse{
-		AllowedUpstreamHeaders:        headerList(c.GetHeadersToUpstreamOnAllow()),
-		AllowedClientHeaders:          headerList(c.GetHeadersToDownstreamOnDeny()),
-		AllowedClientHeadersOnSuccess: headerList(c.GetHeadersToDownstreamOnAllow()),
+		AllowedUpstreamHeaders:        headerNameMatchers(c.GetHeadersToUpstreamOnAllow()),
+		AllowedClientHeaders:          headerNameMatchers(c.GetHeadersToDownstreamOnDeny()),
+		AllowedClientHeadersOnSuccess: headerNameMatchers(c.GetHeadersToDownstreamOnAllow()),
 	}
 	if r.AllowedUpstreamHeaders != nil || r.AllowedClientHeaders != nil || r.AllowedClientHeadersOnSuccess != nil {
 		out.AuthorizationResponse = r
@@ -232,31 +232,31 @@ func (p *provider) httpService() *httpextauthzv3.HttpService {
 }
 
 // network makes the filter of a TCP chain, nil for a provider over HTTP.
-func (p *provider) network(policyPrefix string) *networkextauthzv3.ExtAuthz {
-	if p.overGRPC == nil {
+func (p *extAuthzProvider) networkFilterConfig(policyPrefix string) *networkextauthzv3.ExtAuthz {
+	if p.grpcConfig == nil {
 		return nil
 	}
 	return &networkextauthzv3.ExtAuthz{
-		StatPrefix: tcpStats, FailureModeAllow: p.overGRPC.GetFailOpen(), TransportApiVersion: corev3.ApiVersion_V3,
-		GrpcService: p.grpcService(), FilterEnabledMetadata: enabledBy(tcpRBACFilter, policyPrefix),
+		StatPrefix: tcpStatPrefix, FailureModeAllow: p.grpcConfig.GetFailOpen(), TransportApiVersion: corev3.ApiVersion_V3,
+		GrpcService: p.grpcService(), FilterEnabledMetadata: extAuthzCondition(tcpRBACFilter, policyPrefix),
 	}
 }
 
-func (p *provider) grpcService() *corev3.GrpcService {
-	return &corev3.GrpcService{Timeout: patience(p.overGRPC.GetTimeout()), TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
+func (p *extAuthzProvider) grpcService() *corev3.GrpcService {
+	return &corev3.GrpcService{Timeout: timeoutOrDefault(p.grpcConfig.GetTimeout()), TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
 		EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: p.cluster, Authority: p.hostname},
 	}}
 }
 
 // patience is how long to wait for a provider: ten minutes by default, as istiod has it.
-func patience(d *durationpb.Duration) *durationpb.Duration {
+func timeoutOrDefault(d *durationpb.Duration) *durationpb.Duration {
 	if d == nil {
 		return &durationpb.Duration{Seconds: 600}
 	}
 	return d
 }
 
-func buffer(b *requestBody) *httpextauthzv3.BufferSettings {
+func bufferSettings(b *requestBody) *httpextauthzv3.BufferSettings {
 	if b == nil {
 		return nil
 	}
@@ -264,13 +264,13 @@ func buffer(b *requestBody) *httpextauthzv3.BufferSettings {
 }
 
 // headerList matches header names, in any case; * may stand at one end.
-func headerList(names []string) *matcherv3.ListStringMatcher {
+func headerNameMatchers(names []string) *matcherv3.ListStringMatcher {
 	if len(names) == 0 {
 		return nil
 	}
 	out := &matcherv3.ListStringMatcher{}
 	for _, n := range names {
-		m := text(n)
+		m := wildcardMatcher(n)
 		m.IgnoreCase = true
 		out.Patterns = append(out.Patterns, m)
 	}

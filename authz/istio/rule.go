@@ -14,46 +14,48 @@ import (
 //	principals   one for each `from`  and_ids[ or_ids[values], not_id{or_ids[notValues]}, … ]
 //
 // Conditions (`when`) stand at the end of every permission or every principal, whichever their attribute belongs to.
-type translator struct {
-	target    *Target
-	namespace string
-	allow     bool
-	dropped   []string // what istiod leaves out
-	notes     []string // what stands for more than it says
+type ruleTranslator struct {
+	target      *Target
+	namespace   string
+	isAllow     bool
+	dropReasons []string // what istiod leaves out
+	notes       []string // what stands for more than it says
 }
 
 // field is an attribute with what it must and must not be.
-type field[M any] struct {
-	path        string // in the rule, for errors
-	values, not []string
-	httpOnly    bool
-	match       func(value string) (M, error)
-	all         func(values []string) (M, error) // instead of match: one matcher for all values
-	whole       func(f *field[M]) ([]M, error)   // instead of match and all: the matchers of both sides as they stand
+type ruleField[M any] struct {
+	path              string // in the rule, for errors
+	values, notValues []string
+	httpOnly          bool
+	matchValue        func(value string) (M, error)
+	matchAllValues    func(values []string) (M, error)   // instead of match: one matcher for all values
+	matchField        func(f *ruleField[M]) ([]M, error) // instead of match and all: the matchers of both sides as they stand
 }
 
 // refusal is an error of ours, as opposed to one of istiod's, on which istiod leaves something out.
-type refusal struct{ error }
+type unsupportedError struct{ error }
 
-func refuse(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
+func unsupportedf(format string, args ...any) error {
+	return unsupportedError{fmt.Errorf(format, args...)}
+}
 
 // errLeftOut says that istiod leaves out the whole rule; the reason has been recorded.
-var errLeftOut = errors.New("rule left out")
+var errRuleDropped = errors.New("rule left out")
 
 // rule translates a rule. Nil stands for one that istiod leaves out.
-func (t *translator) rule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
-	p, err := t.policy(r)
-	if errors.Is(err, errLeftOut) {
+func (t *ruleTranslator) translateRule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
+	p, err := t.buildPolicy(r)
+	if errors.Is(err, errRuleDropped) {
 		return nil, nil
 	}
 	return p, err
 }
 
-func (t *translator) policy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
+func (t *ruleTranslator) buildPolicy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 	if r == nil {
-		return nil, t.leaveOut("the rule is null")
+		return nil, t.dropRule("the rule is null")
 	}
-	permissions, principals, err := t.conditions(r.GetWhen())
+	permissions, principals, err := t.splitConditions(r.GetWhen())
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +65,7 @@ func (t *translator) policy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 		tos = []*securityv1beta1.Rule_To{nil}
 	}
 	for i, to := range tos {
-		parts, err := collect(t, append(t.operation(fmt.Sprintf("to[%d].operation", i), to.GetOperation()), permissions...), orPermissions, notPermission)
+		parts, err := fieldMatchers(t, append(t.operationFields(fmt.Sprintf("to[%d].operation", i), to.GetOperation()), permissions...), orPermissions, notPermission)
 		if err != nil {
 			return nil, err
 		}
@@ -77,7 +79,7 @@ func (t *translator) policy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 		froms = []*securityv1beta1.Rule_From{nil}
 	}
 	for i, from := range froms {
-		parts, err := collect(t, append(t.source(fmt.Sprintf("from[%d].source", i), from.GetSource()), principals...), orPrincipals, notPrincipal)
+		parts, err := fieldMatchers(t, append(t.sourceFields(fmt.Sprintf("from[%d].source", i), from.GetSource()), principals...), orPrincipals, notPrincipal)
 		if err != nil {
 			return nil, err
 		}
@@ -90,9 +92,9 @@ func (t *translator) policy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 }
 
 // conditions sorts the conditions of a rule into those of what is asked for and of who asks.
-func (t *translator) conditions(when []*securityv1beta1.Condition) ([]field[*rbacv3.Permission], []field[*rbacv3.Principal], error) {
-	var permissions []field[*rbacv3.Permission]
-	var principals []field[*rbacv3.Principal]
+func (t *ruleTranslator) splitConditions(when []*securityv1beta1.Condition) ([]ruleField[*rbacv3.Permission], []ruleField[*rbacv3.Principal], error) {
+	var permissions []ruleField[*rbacv3.Permission]
+	var principals []ruleField[*rbacv3.Principal]
 	for i, c := range when {
 		path := fmt.Sprintf("when[%d]", i)
 		if f, ok := permissionCondition(path, c); ok {
@@ -100,46 +102,46 @@ func (t *translator) conditions(when []*securityv1beta1.Condition) ([]field[*rba
 		} else if f, ok := t.principalCondition(path, c); ok {
 			principals = append(principals, f)
 		} else {
-			return nil, nil, t.leaveOut(fmt.Sprintf("%s.key: unknown attribute %q", path, c.GetKey()))
+			return nil, nil, t.dropRule(fmt.Sprintf("%s.key: unknown attribute %q", path, c.GetKey()))
 		}
 	}
 	return permissions, principals, nil
 }
 
-func (t *translator) leaveOut(why string) error {
-	t.dropped = append(t.dropped, why+": the rule is ignored")
-	return errLeftOut
+func (t *ruleTranslator) dropRule(reason string) error {
+	t.dropReasons = append(t.dropReasons, reason+": the rule is ignored")
+	return errRuleDropped
 }
 
 // collect turns fields into the parts of an and. A value that cannot be translated is left out where that makes the policy
 // stricter (DENY, AUDIT, CUSTOM), and takes the rule with it where leaving it out would make the policy looser (ALLOW). On
 // a TCP port that is so for all attributes of HTTP.
-func collect[M any](t *translator, fields []field[M], or func([]M) M, not func(M) M) ([]M, error) {
+func fieldMatchers[M any](t *ruleTranslator, fields []ruleField[M], or func([]M) M, not func(M) M) ([]M, error) {
 	var out []M
 	for i := range fields {
 		f := &fields[i]
-		if f.httpOnly && t.target.TCP && len(f.values)+len(f.not) > 0 {
-			if t.allow {
-				t.dropped = append(t.dropped, f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
-				return nil, errLeftOut
+		if f.httpOnly && t.target.TCP && len(f.values)+len(f.notValues) > 0 {
+			if t.isAllow {
+				t.dropReasons = append(t.dropReasons, f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
+				return nil, errRuleDropped
 			}
-			t.dropped = append(t.dropped, f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
+			t.dropReasons = append(t.dropReasons, f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
-		if f.whole != nil {
-			parts, err := f.whole(f)
+		if f.matchField != nil {
+			parts, err := f.matchField(f)
 			if err != nil {
 				return nil, err
 			}
 			out = append(out, parts...)
 			continue
 		}
-		values, err := f.side(t, f.values, or)
+		values, err := f.valuesMatcher(t, f.values, or)
 		if err != nil {
 			return nil, err
 		}
 		out = append(out, values...)
-		values, err = f.side(t, f.not, or)
+		values, err = f.valuesMatcher(t, f.notValues, or)
 		if err != nil {
 			return nil, err
 		}
@@ -151,23 +153,23 @@ func collect[M any](t *translator, fields []field[M], or func([]M) M, not func(M
 }
 
 // side is one matcher for the values of one side, or none where there are none left.
-func (f *field[M]) side(t *translator, values []string, or func([]M) M) ([]M, error) {
+func (f *ruleField[M]) valuesMatcher(t *ruleTranslator, values []string, or func([]M) M) ([]M, error) {
 	if len(values) == 0 {
 		return nil, nil
 	}
-	if f.all != nil {
-		m, err := f.all(values)
+	if f.matchAllValues != nil {
+		m, err := f.matchAllValues(values)
 		if err != nil {
-			return nil, t.drop(f.path, err)
+			return nil, t.dropValue(f.path, err)
 		}
 		return []M{m}, nil
 	}
 	var list []M
 	for _, v := range values {
-		m, err := f.match(v)
+		m, err := f.matchValue(v)
 		if err == nil {
 			list = append(list, m)
-		} else if err := t.drop(f.path, err); err != nil {
+		} else if err := t.dropValue(f.path, err); err != nil {
 			return nil, err
 		}
 	}
@@ -178,14 +180,14 @@ func (f *field[M]) side(t *translator, values []string, or func([]M) M) ([]M, er
 }
 
 // drop records a value that istiod leaves out. The error it returns ends the rule.
-func (t *translator) drop(path string, err error) error {
-	if errors.As(err, new(refusal)) {
+func (t *ruleTranslator) dropValue(path string, err error) error {
+	if errors.As(err, new(unsupportedError)) {
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	if t.allow {
-		return t.leaveOut(fmt.Sprintf("%s: %v", path, err))
+	if t.isAllow {
+		return t.dropRule(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.dropped = append(t.dropped, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
+	t.dropReasons = append(t.dropReasons, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }
 

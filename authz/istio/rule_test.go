@@ -16,14 +16,14 @@ import (
 
 // Fields of a spec that attach it.
 const (
-	forHelloworld = `targetRefs: [{kind: Service, name: helloworld}]`
-	forWaypoint   = `targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: waypoint}]`
+	helloworldTargetRefs = `targetRefs: [{kind: Service, name: helloworld}]`
+	waypointTargetRefs   = `targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: waypoint}]`
 )
 
 // policyOf reads a policy named p, of which the fields of the spec are given.
-func policyOf(t *testing.T, namespace, fields string) Policy {
+func parsePolicy(t *testing.T, namespace, fields string) Policy {
 	t.Helper()
-	policies, _ := readPolicies(t, fmt.Sprintf("{metadata: {namespace: %s, name: p}, spec: {%s}}", namespace, fields))
+	policies, _ := parsePolicies(t, fmt.Sprintf("{metadata: {namespace: %s, name: p}, spec: {%s}}", namespace, fields))
 	return policies[0]
 }
 
@@ -32,7 +32,7 @@ func asDryRun(p Policy) Policy {
 	return p
 }
 
-func compiled(t *testing.T, target Target, policies ...Policy) *Rules {
+func mustCompile(t *testing.T, target Target, policies ...Policy) *Rules {
 	t.Helper()
 	rules, err := Compile(policies, target)
 	if err != nil {
@@ -41,9 +41,9 @@ func compiled(t *testing.T, target Target, policies ...Policy) *Rules {
 	return rules
 }
 
-func chainOf(t *testing.T, target Target, policies ...Policy) authz.Chain {
+func mustCompileChain(t *testing.T, target Target, policies ...Policy) authz.Chain {
 	t.Helper()
-	chain, err := compiled(t, target, policies...).Chain()
+	chain, err := mustCompile(t, target, policies...).Chain()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,13 +51,13 @@ func chainOf(t *testing.T, target Target, policies ...Policy) authz.Chain {
 }
 
 // ipBlocks are about the client of the tunnel, however a release writes them.
-func TestAddressOfTheClient(t *testing.T) {
+func TestIPBlocksMatchTunnelClient(t *testing.T) {
 	for _, v := range []Version{V127, Newest} {
 		for _, action := range []string{"ALLOW", "DENY"} {
-			target := helloworld
+			target := helloworldTarget
 			target.Version = v
-			chain := chainOf(t, target, policyOf(t, "default",
-				forHelloworld+`, action: `+action+`, rules: [{from: [{source: {ipBlocks: [10.0.0.0/8], notIpBlocks: [10.1.0.0/16]}}]}]`))
+			chain := mustCompileChain(t, target, parsePolicy(t, "default",
+				helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {ipBlocks: [10.0.0.0/8], notIpBlocks: [10.1.0.0/16]}}]}]`))
 			for client, matches := range map[string]bool{"10.2.0.1": true, "10.1.0.1": false, "192.0.2.1": false} {
 				if got := chain.Decide(&authz.Request{HTTP: true, DirectRemoteIP: netip.MustParseAddr(client)}); got.Allowed != (matches == (action == "ALLOW")) {
 					t.Errorf("%v, %s, client %s: allowed %v", v, action, client, got.Allowed)
@@ -68,11 +68,11 @@ func TestAddressOfTheClient(t *testing.T) {
 }
 
 // With Target.Unvalidated a value that cannot be translated takes an ALLOW rule with it. A DENY rule becomes what it would be without the value.
-func TestValuesThatAreLeftOut(t *testing.T) {
+func TestInvalidValuesAreDropped(t *testing.T) {
 	const noAddress = `: "x" is not an IP address or a CIDR range such as 10.0.0.0/8`
 	for _, c := range []struct {
-		version            Version
-		rule, without, why string
+		version               Version
+		rule, without, reason string
 	}{
 		{Newest, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`, "from[0].source.ipBlocks" + noAddress},
 		{V127, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`, "from[0].source.ipBlocks" + noAddress},
@@ -83,39 +83,39 @@ func TestValuesThatAreLeftOut(t *testing.T) {
 		{Newest, `when: [{key: experimental.envoy.filters.a, values: [b]}]`, ``,
 			`when[0]: invalid key "experimental.envoy.filters.a": expected experimental.envoy.filters.<filter>[<key>]`},
 	} {
-		target := helloworld
+		target := helloworldTarget
 		target.Version, target.Unvalidated = c.version, true
 		rules := func(action, rule string) *Rules {
-			return compiled(t, target, policyOf(t, "default", forHelloworld+`, action: `+action+`, rules: [{`+rule+`}]`))
+			return mustCompile(t, target, parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{`+rule+`}]`))
 		}
-		said := func(end string) []Skipped { return []Skipped{{"default", "p", "rules[0]: " + c.why + end}} }
-		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 || !slices.Equal(got.Skipped, said(": the rule is ignored")) {
+		wantSkipped := func(end string) []Skipped { return []Skipped{{"default", "p", "rules[0]: " + c.reason + end}} }
+		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 || !slices.Equal(got.Skipped, wantSkipped(": the rule is ignored")) {
 			t.Errorf("ALLOW %s: %v; skipped %v", c.rule, got.Allow.Enforced, got.Skipped)
 		}
 		got := rules("DENY", c.rule)
-		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) || !slices.Equal(got.Skipped, said(": the rule is enforced without this value")) {
+		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) || !slices.Equal(got.Skipped, wantSkipped(": the rule is enforced without this value")) {
 			t.Errorf("DENY %s: %v; skipped %v", c.rule, got.Deny.Enforced, got.Skipped)
 		}
 	}
 }
 
 // A rule that is null is not the empty rule, which matches everything.
-func TestNullRule(t *testing.T) {
-	p := policyOf(t, "default", forHelloworld)
+func TestNullRuleDoesNotAllow(t *testing.T) {
+	p := parsePolicy(t, "default", helloworldTargetRefs)
 	p.Spec.Rules = append(p.Spec.Rules, nil)
-	target := helloworld
+	target := helloworldTarget
 	target.Unvalidated = true
-	if chainOf(t, target, p).Decide(&authz.Request{HTTP: true}).Allowed {
+	if mustCompileChain(t, target, p).Decide(&authz.Request{HTTP: true}).Allowed {
 		t.Error("it allows")
 	}
 }
 
 // A field that a release does not know is refused under every action, also with Target.Unvalidated.
-func TestFieldsOfLaterReleases(t *testing.T) {
-	target := helloworld
+func TestFieldsFromNewerReleasesAreRejected(t *testing.T) {
+	target := helloworldTarget
 	target.Version, target.Unvalidated = V124, true
 	for _, action := range []string{"ALLOW", "DENY", "AUDIT", "CUSTOM"} {
-		p := policyOf(t, "default", forHelloworld+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)
+		p := parsePolicy(t, "default", helloworldTargetRefs+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)
 		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: not supported by istiod 1.24.0; requires 1.25 or later"
 		if _, err := Compile([]Policy{p}, target); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", action, err)
@@ -124,32 +124,32 @@ func TestFieldsOfLaterReleases(t *testing.T) {
 }
 
 // The path of a claim is names in brackets. What only begins and ends with a bracket is one name; nil stands for an error.
-func TestPathsOfClaims(t *testing.T) {
+func TestParseClaimPath(t *testing.T) {
 	for path, want := range map[string][]string{
 		"[a]": {"a"}, "[a][b]": {"a", "b"}, "[][b]": {"", "b"}, "[a]x[b]": {"a]x[b"}, "[a]b]": {"a]b"}, "[[a][b]": {"[a][b"}, "[a[b]]": {"a[b]"},
 		"a": nil, "[a": nil, "a]": nil, "[a][b": nil,
 	} {
-		if got, err := nestedNames(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
+		if got, err := parseClaimPath(path); (err != nil) != (want == nil) || err == nil && !slices.Equal(got, want) {
 			t.Errorf("%s: %q, %v, want %q", path, got, err, want)
 		}
 	}
 }
 
 // The last slash of a request principal divides issuer and subject, also where nothing stands before it.
-func TestIssuerAndSubject(t *testing.T) {
+func TestRequestPrincipalSplitsAtLastSlash(t *testing.T) {
 	for value, want := range map[string][2]*matcherv3.StringMatcher{
-		"https://a/b": {exact("https://a"), exact("b")},
-		"/b":          {exact(""), exact("b")},
-		"/b*":         {exact(""), prefix("b")},
-		"a*":          {prefix("a"), regex(".+")},
-		"*b":          {regex(".+"), suffix("b")},
+		"https://a/b": {exactMatcher("https://a"), exactMatcher("b")},
+		"/b":          {exactMatcher(""), exactMatcher("b")},
+		"/b*":         {exactMatcher(""), prefixMatcher("b")},
+		"a*":          {prefixMatcher("a"), regexMatcher(".+")},
+		"*b":          {regexMatcher(".+"), suffixMatcher("b")},
 	} {
-		p, err := requestPrincipals([]string{value})
+		p, err := jwtPrincipal([]string{value})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i, claim := range []string{"iss", "sub"} {
-			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got, metadataPrincipal([]string{jwtPayload, claim}, matchValue(want[i]))) {
+			if got := p.GetAndIds().GetIds()[i]; !proto.Equal(got, metadataPrincipal([]string{jwtPayloadKey, claim}, stringValueMatcher(want[i]))) {
 				t.Errorf("%s: %v, want %v", value, got, want[i])
 			}
 		}
@@ -157,22 +157,22 @@ func TestIssuerAndSubject(t *testing.T) {
 }
 
 // A value of a filter's metadata is an element of a list only with both brackets.
-func TestValuesOfMetadata(t *testing.T) {
-	for value, want := range map[string]*matcherv3.ValueMatcher{"[a]": oneOf(stringValue("a")), "[a": stringValue("[a"), "a]": stringValue("a]")} {
-		if got := filterValue([]string{value}); !proto.Equal(got, want) {
+func TestFilterMetadataMatcher(t *testing.T) {
+	for value, want := range map[string]*matcherv3.ValueMatcher{"[a]": listElementMatcher(wildcardValueMatcher("a")), "[a": wildcardValueMatcher("[a"), "a]": wildcardValueMatcher("a]")} {
+		if got := filterMetadataMatcher([]string{value}); !proto.Equal(got, want) {
 			t.Errorf("%s: %v", value, got)
 		}
 	}
 }
 
 // Both names of a service account stand for themselves in the expression, since the releases that quote them.
-func TestQuotedServiceAccounts(t *testing.T) {
+func TestServiceAccountEscaping(t *testing.T) {
 	for v, want := range map[Version]string{
 		V127:   `spiffe://.+/ns/a.b/(.+/|)sa/c.d(/.+)?`,
 		Newest: `spiffe://.+/ns/a\.b/(.+/|)sa/c\.d(/.+)?`,
 	} {
-		tr := translator{target: &Target{Version: v}}
-		p, err := tr.serviceAccount("a.b/c.d")
+		tr := ruleTranslator{target: &Target{Version: v}}
+		p, err := tr.serviceAccountPrincipal("a.b/c.d")
 		if got := p.GetFilterState().GetStringMatch().GetSafeRegex().GetRegex(); err != nil || got != want {
 			t.Errorf("%v: %s, %v", v, got, err)
 		}
@@ -180,8 +180,8 @@ func TestQuotedServiceAccounts(t *testing.T) {
 }
 
 // A principal of one of the mesh's trust domains is written for each of them.
-func TestAliasesOfPrincipals(t *testing.T) {
-	tr := translator{target: &Target{TrustDomains: []string{"new.example", "old.test"}}}
+func TestExpandPrincipalAliases(t *testing.T) {
+	tr := ruleTranslator{target: &Target{TrustDomains: []string{"new.example", "old.test"}}}
 	const both = "new.example/ns/a/sa/b old.test/ns/a/sa/b"
 	for principal, want := range map[string]string{
 		"cluster.local/ns/a/sa/b": both,
@@ -193,16 +193,16 @@ func TestAliasesOfPrincipals(t *testing.T) {
 		"old.test.org/ns/a/sa/b":  "old.test.org/ns/a/sa/b",
 		"old.test/ns/a/*":         "old.test/ns/a/*",
 	} {
-		if got := strings.Join(tr.aliases([]string{principal}), " "); got != want {
+		if got := strings.Join(tr.expandPrincipalAliases([]string{principal}), " "); got != want {
 			t.Errorf("%s: %s, want %s", principal, got, want)
 		}
 	}
 }
 
 // What a ztunnel enforces of a rule is another, simpler rule; "" stands for none. It knows no aliases of trust domains.
-func TestRulesAtAZtunnel(t *testing.T) {
+func TestRulesReducedForZtunnel(t *testing.T) {
 	ztunnel := Target{Workload: &Workload{Namespace: "default", Mode: Ambient}, TrustDomains: []string{"cluster.local", "old.test"}}
-	plain := helloworld
+	plain := helloworldTarget
 	plain.TCP = true
 	only := func(r *Rules) *rbacv3.Policy {
 		const key = "ns[default]-policy[p]-rule[0]"
@@ -219,10 +219,10 @@ func TestRulesAtAZtunnel(t *testing.T) {
 		{"DENY", `{to: [{operation: {ports: ["80"]}}, {operation: {methods: [GET]}}]}`, `{to: [{operation: {ports: ["80"]}}]}`},
 		{"DENY", `{from: [{source: {namespaces: [a], trustDomains: [b], notTrustDomains: [c]}}]}`, `{from: [{source: {namespaces: [a]}}]}`},
 	} {
-		got := only(compiled(t, ztunnel, policyOf(t, "default", `action: `+c.action+`, rules: [`+c.rule+`]`)))
+		got := only(mustCompile(t, ztunnel, parsePolicy(t, "default", `action: `+c.action+`, rules: [`+c.rule+`]`)))
 		var want *rbacv3.Policy
 		if c.want != "" {
-			want = only(compiled(t, plain, policyOf(t, "default", forHelloworld+`, action: `+c.action+`, rules: [`+c.want+`]`)))
+			want = only(mustCompile(t, plain, parsePolicy(t, "default", helloworldTargetRefs+`, action: `+c.action+`, rules: [`+c.want+`]`)))
 		}
 		if !proto.Equal(got, want) {
 			t.Errorf("%s %s: %v, want %v", c.action, c.rule, got, want)

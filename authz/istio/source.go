@@ -13,53 +13,53 @@ import (
 
 // peerPrincipal is the filter state in which a waypoint keeps the client's SPIFFE identity: the certificate was shown to the
 // outer connection, and policy is evaluated inside the tunnel.
-const peerPrincipal = "io.istio.peer_principal"
+const peerPrincipalKey = "io.istio.peer_principal"
 
 const (
-	spiffe     = "spiffe://"
-	jwtFilter  = "envoy.filters.http.jwt_authn"
-	jwtPayload = "payload"
+	spiffePrefix  = "spiffe://"
+	jwtFilterName = "envoy.filters.http.jwt_authn"
+	jwtPayloadKey = "payload"
 )
 
 // source lists what a `from` says, in the order in which istiod writes it.
-func (t *translator) source(path string, s *securityv1beta1.Source) []field[*rbacv3.Principal] {
-	return []field[*rbacv3.Principal]{
-		{path: path + ".principals", values: t.aliases(s.GetPrincipals()), not: t.aliases(s.GetNotPrincipals()), match: t.principal},
-		{path: path + ".requestPrincipals", values: s.GetRequestPrincipals(), not: s.GetNotRequestPrincipals(), httpOnly: true, all: requestPrincipals},
-		{path: path + ".serviceAccounts", values: s.GetServiceAccounts(), not: s.GetNotServiceAccounts(), match: t.serviceAccount},
-		{path: path + ".trustDomains", values: t.expand(s.GetTrustDomains()), not: t.expand(s.GetNotTrustDomains()), match: t.trustDomain},
-		{path: path + ".namespaces", values: s.GetNamespaces(), not: s.GetNotNamespaces(), match: t.sourceNamespace},
-		{path: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), not: s.GetNotRemoteIpBlocks(), match: remoteIP},
-		t.sourceIP(field[*rbacv3.Principal]{path: path + ".ipBlocks", values: s.GetIpBlocks(), not: s.GetNotIpBlocks()}),
+func (t *ruleTranslator) sourceFields(path string, s *securityv1beta1.Source) []ruleField[*rbacv3.Principal] {
+	return []ruleField[*rbacv3.Principal]{
+		{path: path + ".principals", values: t.expandPrincipalAliases(s.GetPrincipals()), notValues: t.expandPrincipalAliases(s.GetNotPrincipals()), matchValue: t.identityPrincipal},
+		{path: path + ".requestPrincipals", values: s.GetRequestPrincipals(), notValues: s.GetNotRequestPrincipals(), httpOnly: true, matchAllValues: jwtPrincipal},
+		{path: path + ".serviceAccounts", values: s.GetServiceAccounts(), notValues: s.GetNotServiceAccounts(), matchValue: t.serviceAccountPrincipal},
+		{path: path + ".trustDomains", values: t.expandTrustDomains(s.GetTrustDomains()), notValues: t.expandTrustDomains(s.GetNotTrustDomains()), matchValue: t.trustDomainPrincipal},
+		{path: path + ".namespaces", values: s.GetNamespaces(), notValues: s.GetNotNamespaces(), matchValue: t.namespacePrincipal},
+		{path: path + ".remoteIpBlocks", values: s.GetRemoteIpBlocks(), notValues: s.GetNotRemoteIpBlocks(), matchValue: remoteIPPrincipal},
+		t.sourceIPField(ruleField[*rbacv3.Principal]{path: path + ".ipBlocks", values: s.GetIpBlocks(), notValues: s.GetNotIpBlocks()}),
 	}
 }
 
 // principalCondition translates a condition on an attribute of who asks; ok is false for one that istiod does not know.
-func (t *translator) principalCondition(path string, c *securityv1beta1.Condition) (f field[*rbacv3.Principal], ok bool) {
-	f = field[*rbacv3.Principal]{path: path, values: c.GetValues(), not: c.GetNotValues()}
+func (t *ruleTranslator) principalCondition(path string, c *securityv1beta1.Condition) (f ruleField[*rbacv3.Principal], ok bool) {
+	f = ruleField[*rbacv3.Principal]{path: path, values: c.GetValues(), notValues: c.GetNotValues()}
 	switch key := c.GetKey(); {
 	case key == "source.ip":
-		f = t.sourceIP(f)
+		f = t.sourceIPField(f)
 	case key == "remote.ip":
-		f.match = remoteIP
+		f.matchValue = remoteIPPrincipal
 	case key == "source.namespace":
-		f.match = t.sourceNamespace
-	case key == "source.serviceAccount" && t.target.Version.serviceAccounts():
-		f.match = t.serviceAccount
-	case key == "source.trustDomain" && t.target.Version.trustDomains():
-		f.match, f.values, f.not = t.trustDomain, t.expand(f.values), t.expand(f.not)
+		f.matchValue = t.namespacePrincipal
+	case key == "source.serviceAccount" && t.target.Version.supportsServiceAccounts():
+		f.matchValue = t.serviceAccountPrincipal
+	case key == "source.trustDomain" && t.target.Version.supportsTrustDomains():
+		f.matchValue, f.values, f.notValues = t.trustDomainPrincipal, t.expandTrustDomains(f.values), t.expandTrustDomains(f.notValues)
 	case key == "source.principal":
-		f.match, f.values, f.not = t.principal, t.aliases(f.values), t.aliases(f.not)
+		f.matchValue, f.values, f.notValues = t.identityPrincipal, t.expandPrincipalAliases(f.values), t.expandPrincipalAliases(f.notValues)
 	case key == "request.auth.principal":
-		f.httpOnly, f.all = true, requestPrincipals
+		f.httpOnly, f.matchAllValues = true, jwtPrincipal
 	case key == "request.auth.audiences":
-		f.httpOnly, f.all = true, claim(fixedPath("aud"))
+		f.httpOnly, f.matchAllValues = true, claimPrincipalFunc(fixedClaimPath("aud"))
 	case key == "request.auth.presenter":
-		f.httpOnly, f.all = true, claim(fixedPath("azp"))
+		f.httpOnly, f.matchAllValues = true, claimPrincipalFunc(fixedClaimPath("azp"))
 	case strings.HasPrefix(key, "request.headers"):
-		f.httpOnly, f.match = true, t.header(strings.TrimPrefix(key, "request.headers"))
+		f.httpOnly, f.matchValue = true, t.headerPrincipalFunc(strings.TrimPrefix(key, "request.headers"))
 	case strings.HasPrefix(key, "request.auth.claims"):
-		f.httpOnly, f.all = true, claim(func() ([]string, error) { return nestedNames(strings.TrimPrefix(key, "request.auth.claims")) })
+		f.httpOnly, f.matchAllValues = true, claimPrincipalFunc(func() ([]string, error) { return parseClaimPath(strings.TrimPrefix(key, "request.auth.claims")) })
 	default:
 		return f, false
 	}
@@ -67,21 +67,21 @@ func (t *translator) principalCondition(path string, c *securityv1beta1.Conditio
 }
 
 // header matches a request header, whose name stands in brackets.
-func (t *translator) header(bracketed string) func(string) (*rbacv3.Principal, error) {
+func (t *ruleTranslator) headerPrincipalFunc(bracketed string) func(string) (*rbacv3.Principal, error) {
 	return func(v string) (*rbacv3.Principal, error) {
-		name, err := bracketedName(bracketed)
+		name, err := parseBracketedName(bracketed)
 		if err != nil {
 			return nil, err
 		}
 		m := headerMatcher(name, v)
 		switch strings.ToLower(name) {
 		case "host", ":authority": // one and the same in Envoy
-			if t.target.Version.anyCaseHosts() {
-				m = anyCase(m)
+			if t.target.Version.ignoresHostCase() {
+				m = withIgnoreCase(m)
 			}
 		case ":method":
-			if t.target.Version.anyCaseMethods() {
-				m = anyCase(m)
+			if t.target.Version.ignoresMethodCase() {
+				m = withIgnoreCase(m)
 			}
 		}
 		return &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: m}}, nil
@@ -89,22 +89,22 @@ func (t *translator) header(bracketed string) func(string) (*rbacv3.Principal, e
 }
 
 // claim matches a claim of a JWT that is a string or a list of strings.
-func claim(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
+func claimPrincipalFunc(path func() ([]string, error)) func([]string) (*rbacv3.Principal, error) {
 	return func(values []string) (*rbacv3.Principal, error) {
 		names, err := path()
 		if err != nil {
 			return nil, err
 		}
-		return metadataPrincipal(append([]string{jwtPayload}, names...), claimValue(values)), nil
+		return metadataPrincipal(append([]string{jwtPayloadKey}, names...), claimValueMatcher(values)), nil
 	}
 }
 
-func fixedPath(names ...string) func() ([]string, error) {
+func fixedClaimPath(names ...string) func() ([]string, error) {
 	return func() ([]string, error) { return names, nil }
 }
 
 // bracketedName reads "[a]". Brackets inside are part of the name.
-func bracketedName(s string) (string, error) {
+func parseBracketedName(s string) (string, error) {
 	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
 		return "", fmt.Errorf("%q must be a name in square brackets", s)
 	}
@@ -112,12 +112,12 @@ func bracketedName(s string) (string, error) {
 }
 
 // nestedNames reads "[a][b]", the path of a claim within claims. What is not of that form is one name in brackets.
-func nestedNames(s string) ([]string, error) {
+func parseClaimPath(s string) ([]string, error) {
 	var out []string
 	for rest := s; rest != ""; {
 		end := strings.IndexByte(rest, ']')
 		if rest[0] != '[' || end < 0 || strings.Contains(rest[1:end], "[") {
-			name, err := bracketedName(s)
+			name, err := parseBracketedName(s)
 			return []string{name}, err
 		}
 		out, rest = append(out, rest[1:end]), rest[end+1:]
@@ -125,15 +125,15 @@ func nestedNames(s string) ([]string, error) {
 	return out, nil
 }
 
-func peer(m *matcherv3.StringMatcher) (*rbacv3.Principal, error) {
+func peerIdentityPrincipal(m *matcherv3.StringMatcher) (*rbacv3.Principal, error) {
 	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key: peerPrincipal, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: m},
+		Key: peerPrincipalKey, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: m},
 	}}}, nil
 }
 
 // literal is part of a regular expression that stands for itself. Older versions of istiod write it as it is, so that "." and
 // "|" in it mean more than they say (CVE-2026-39350); what they make is made here too, and noted.
-func (t *translator) literal(v string, quoted bool, since string) string {
+func (t *ruleTranslator) regexLiteral(v string, quoted bool, since string) string {
 	q := regexp.QuoteMeta(v)
 	if q == v || quoted {
 		return q
@@ -147,56 +147,56 @@ func (t *translator) literal(v string, quoted bool, since string) string {
 }
 
 // principal matches an identity, written without spiffe://. A suffix behind that prefix is a regular expression.
-func (t *translator) principal(v string) (*rbacv3.Principal, error) {
+func (t *ruleTranslator) identityPrincipal(v string) (*rbacv3.Principal, error) {
 	switch {
 	case v == "*":
-		return peer(regex(".+"))
+		return peerIdentityPrincipal(regexMatcher(".+"))
 	case strings.HasPrefix(v, "*"):
-		return peer(regex(spiffe + ".*" + t.literal(v[1:], t.target.Version.quotesAll(), quotesAllSince)))
+		return peerIdentityPrincipal(regexMatcher(spiffePrefix + ".*" + t.regexLiteral(v[1:], t.target.Version.escapesAllNames(), nameEscapingReleases)))
 	case strings.HasSuffix(v, "*"):
-		return peer(prefix(spiffe + v[:len(v)-1]))
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v[:len(v)-1]))
 	}
-	return peer(exact(spiffe + v))
+	return peerIdentityPrincipal(exactMatcher(spiffePrefix + v))
 }
 
-func (t *translator) sourceNamespace(v string) (*rbacv3.Principal, error) {
+func (t *ruleTranslator) namespacePrincipal(v string) (*rbacv3.Principal, error) {
 	parts := strings.Split(v, "*")
 	for i := range parts {
-		parts[i] = t.literal(parts[i], t.target.Version.quotesAll(), quotesAllSince)
+		parts[i] = t.regexLiteral(parts[i], t.target.Version.escapesAllNames(), nameEscapingReleases)
 	}
-	return peer(regex(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
+	return peerIdentityPrincipal(regexMatcher(".*/ns/" + strings.Join(parts, ".*") + "/.*"))
 }
 
 // serviceAccount matches "name" of the policy's own namespace, or "namespace/name".
-func (t *translator) serviceAccount(v string) (*rbacv3.Principal, error) {
-	if !t.target.Version.serviceAccounts() {
-		return nil, refuse("not supported by istiod %s; requires 1.25 or later", t.target.Version)
+func (t *ruleTranslator) serviceAccountPrincipal(v string) (*rbacv3.Principal, error) {
+	if !t.target.Version.supportsServiceAccounts() {
+		return nil, unsupportedf("not supported by istiod %s; requires 1.25 or later", t.target.Version)
 	}
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
 		ns, sa = t.namespace, v
 	}
-	ns = t.literal(ns, t.target.Version.quotesAccounts(), quotesAccountsSince)
-	sa = t.literal(sa, t.target.Version.quotesAccounts(), quotesAccountsSince)
-	return peer(regex("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
+	ns = t.regexLiteral(ns, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
+	sa = t.regexLiteral(sa, t.target.Version.escapesServiceAccounts(), accountEscapingReleases)
+	return peerIdentityPrincipal(regexMatcher("spiffe://.+/ns/" + ns + "/(.+/|)sa/" + sa + "(/.+)?"))
 }
 
-func (t *translator) trustDomain(v string) (*rbacv3.Principal, error) {
-	if !t.target.Version.trustDomains() {
-		return nil, refuse("not supported by istiod %s; requires 1.30.2 or later", t.target.Version)
+func (t *ruleTranslator) trustDomainPrincipal(v string) (*rbacv3.Principal, error) {
+	if !t.target.Version.supportsTrustDomains() {
+		return nil, unsupportedf("not supported by istiod %s; requires 1.30.2 or later", t.target.Version)
 	}
 	if v == "*" {
-		return peer(prefix(spiffe))
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix))
 	}
 	before, after, ok := strings.Cut(v, "*")
 	if !ok {
-		return peer(prefix(spiffe + v + "/"))
+		return peerIdentityPrincipal(prefixMatcher(spiffePrefix + v + "/"))
 	}
-	return peer(regex(spiffe + regexp.QuoteMeta(before) + "[^/]*" + regexp.QuoteMeta(after) + "/.*"))
+	return peerIdentityPrincipal(regexMatcher(spiffePrefix + regexp.QuoteMeta(before) + "[^/]*" + regexp.QuoteMeta(after) + "/.*"))
 }
 
-func remoteIP(v string) (*rbacv3.Principal, error) {
-	c, err := cidr(v)
+func remoteIPPrincipal(v string) (*rbacv3.Principal, error) {
+	c, err := parseCIDR(v)
 	if err != nil {
 		return nil, err
 	}
@@ -204,8 +204,8 @@ func remoteIP(v string) (*rbacv3.Principal, error) {
 }
 
 // requestPrincipals matches "issuer/subject" of a JWT: the last slash divides, since an issuer may be a URL.
-func requestPrincipals(values []string) (*rbacv3.Principal, error) {
-	anything := regex(".+")
+func jwtPrincipal(values []string) (*rbacv3.Principal, error) {
+	anything := regexMatcher(".+")
 	var out []*rbacv3.Principal
 	for _, v := range values {
 		issuer, subject := v, ""
@@ -213,25 +213,25 @@ func requestPrincipals(values []string) (*rbacv3.Principal, error) {
 		if i >= 0 {
 			issuer, subject = v[:i], v[i+1:]
 		}
-		iss, sub := exact(issuer), exact(subject)
+		iss, sub := exactMatcher(issuer), exactMatcher(subject)
 		switch {
 		case v == "*":
 			iss, sub = anything, anything
 		case strings.HasPrefix(v, "*") && i < 0:
-			iss, sub = anything, suffix(v[1:])
+			iss, sub = anything, suffixMatcher(v[1:])
 		case issuer == "*":
 			iss = anything
 		case strings.HasPrefix(v, "*"):
-			iss = suffix(issuer[1:])
+			iss = suffixMatcher(issuer[1:])
 		case strings.HasSuffix(v, "*") && i < 0:
-			iss, sub = prefix(strings.TrimSuffix(v, "*")), anything
+			iss, sub = prefixMatcher(strings.TrimSuffix(v, "*")), anything
 		case subject == "*":
 			sub = anything
 		case strings.HasSuffix(v, "*"):
-			sub = prefix(strings.TrimSuffix(subject, "*"))
+			sub = prefixMatcher(strings.TrimSuffix(subject, "*"))
 		}
 		out = append(out, &rbacv3.Principal{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{
-			metadataPrincipal([]string{jwtPayload, "iss"}, matchValue(iss)), metadataPrincipal([]string{jwtPayload, "sub"}, matchValue(sub)),
+			metadataPrincipal([]string{jwtPayloadKey, "iss"}, stringValueMatcher(iss)), metadataPrincipal([]string{jwtPayloadKey, "sub"}, stringValueMatcher(sub)),
 		}}}})
 	}
 	if len(out) == 1 {
@@ -241,15 +241,15 @@ func requestPrincipals(values []string) (*rbacv3.Principal, error) {
 }
 
 // claimValue matches a claim that is a string or a list of strings.
-func claimValue(values []string) *matcherv3.ValueMatcher {
+func claimValueMatcher(values []string) *matcherv3.ValueMatcher {
 	var list []*matcherv3.ValueMatcher
 	for _, v := range values {
-		list = append(list, stringValue(v))
+		list = append(list, wildcardValueMatcher(v))
 	}
-	one := anyOf(list)
-	return anyOf([]*matcherv3.ValueMatcher{oneOf(one), one})
+	one := orValueMatcher(list)
+	return orValueMatcher([]*matcherv3.ValueMatcher{listElementMatcher(one), one})
 }
 
 func metadataPrincipal(path []string, v *matcherv3.ValueMatcher) *rbacv3.Principal {
-	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Metadata{Metadata: metadata(jwtFilter, path, v)}}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Metadata{Metadata: metadataMatcher(jwtFilterName, path, v)}}
 }

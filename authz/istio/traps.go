@@ -13,9 +13,9 @@ type trapKind uint8
 // another way than it reads, then those that leave a way around.
 const (
 	trapServiceMissing trapKind = iota
-	trapServiceElsewhere
+	trapServiceInOtherNamespace
 	trapGatewayMissing
-	trapGatewayElsewhere
+	trapGatewayInOtherNamespace
 	trapTargetKind
 	trapTargetNamespace
 	trapClassOutsideRoot
@@ -25,7 +25,7 @@ const (
 	trapNoWaypointSidecars
 	trapWaypointMissing
 	trapNotAWaypoint
-	trapWaypointFor
+	trapWaypointNotForServices
 	trapWaypointForNone
 	trapSelectsNothing
 	trapEmptySelector
@@ -35,11 +35,11 @@ const (
 	trapDryRunNotSent
 	trapDryRunEnforced
 	trapDryRunCustom
-	trapL7DenyNever
-	trapTrustDomainNever
+	trapL7DenyNeverMatches
+	trapTrustDomainNeverMatches
 	trapWaypointDenied
 	trapWaypointDeniedByRule
-	trapClientHidden
+	trapClientHiddenByWaypoint
 	trapL7Allow
 	trapL7Deny
 	trapTrustDomain
@@ -47,31 +47,31 @@ const (
 	trapNamespaceWide
 	trapIPDeny
 	trapIPAllow
-	trapSpiffe
+	trapSPIFFEPrefix
 	trapAddressAsPrincipal
 	trapTCPPortAllow
 	trapTCPPortDeny
-	trapGatewaysToo
+	trapAlsoAppliesToGateways
 	trapSelectorAndTargetRefs
 	trapHeadless
-	trapAroundWaypoint
+	trapWaypointBypass
 	trapWaypointUnused
 	trapCount // keep last
 )
 
 // traps is what is said. {0}, {1} … are the arguments that the code which finds the trap gives.
-var traps = [trapCount]struct{ id, text, fix string }{
+var trapTemplates = [trapCount]struct{ id, text, fix string }{
 	trapServiceMissing: {"target-missing",
 		"{0} does not exist, so this policy is not enforced.",
 		"Correct the name. A policy can only target resources in its own namespace."},
-	trapServiceElsewhere: {"target-other-namespace",
+	trapServiceInOtherNamespace: {"target-other-namespace",
 		"{0} does not exist, but {1} does. A policy can only target resources in its own namespace, so this policy " +
 			"is not enforced.",
 		"Move the policy to namespace {2}."},
 	trapGatewayMissing: {"gateway-missing",
 		"{0} does not exist, so this policy is not enforced.",
 		"Correct the name, or create the waypoint with istioctl waypoint apply."},
-	trapGatewayElsewhere: {"gateway-other-namespace",
+	trapGatewayInOtherNamespace: {"gateway-other-namespace",
 		"{0} does not exist, but {1} does. A policy must be in the same namespace as the Gateway it targets, so this " +
 			"policy is not enforced.",
 		"Move the policy to namespace {2}, where it applies to all traffic through that Gateway, or target the " +
@@ -112,7 +112,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"{0} is labeled to use {1} as its waypoint, but that Gateway has class {2} and is not a waypoint. Traffic " +
 			"goes directly to the pods, so this policy is not enforced.",
 		"Correct the istio.io/use-waypoint label, or create a Gateway of class istio-waypoint."},
-	trapWaypointFor: {"waypoint-for",
+	trapWaypointNotForServices: {"waypoint-for",
 		"{1} is labeled istio.io/waypoint-for: {2}, so it does not handle traffic to {0} and this policy is not enforced.",
 		"Set the waypoint's istio.io/waypoint-for label to service or all."},
 	trapWaypointForNone: {"waypoint-for",
@@ -147,13 +147,13 @@ var traps = [trapCount]struct{ id, text, fix string }{
 	trapDryRunCustom: {"dry-run-enforced",
 		"The waypoint enforces a dry-run CUSTOM policy as a DENY rule, so matching requests are denied.",
 		"Remove the policy or its dry-run annotation."},
-	trapL7DenyNever: {"l7-at-ztunnel",
+	trapL7DenyNeverMatches: {"l7-at-ztunnel",
 		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
 			"inspect HTTP. Removing those attributes leaves part of the rule empty, and an empty part never " +
 			"matches. The rule therefore denies nothing, even if the policy's status warns that it denies more than " +
 			"intended.",
 		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
-	trapTrustDomainNever: {"trust-domains-at-ztunnel",
+	trapTrustDomainNeverMatches: {"trust-domains-at-ztunnel",
 		"ztunnel does not support trustDomains. Removing that field leaves part of the rule empty, and an empty " +
 			"part never matches. The rule therefore matches no connections.",
 		"Use principals such as example.org/ns/<namespace>/sa/<account>, or target the Service in targetRefs so that " +
@@ -167,7 +167,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This DENY " +
 			"rule also matches {1}, so all traffic from the waypoint is denied.",
 		"Add {1} to notPrincipals. Move the rules about clients to a policy with targetRefs, which the waypoint enforces."},
-	trapClientHidden: {"sees-waypoint-identity",
+	trapClientHiddenByWaypoint: {"sees-waypoint-identity",
 		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This rule " +
 			"does not match the waypoint, so the clients it should deny can still connect through the waypoint.",
 		"Copy the rule to a policy that targets the Service or Gateway {1}, so that the waypoint checks the original " +
@@ -210,7 +210,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 			"uses an address internal to Envoy as the source IP, so the rule allows no clients. gowaypoint uses the " +
 			"client pod's IP.",
 		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
-	trapSpiffe: {"spiffe-prefix",
+	trapSPIFFEPrefix: {"spiffe-prefix",
 		"{0} never matches because principals must be written without the spiffe:// prefix.",
 		"Use {1}."},
 	trapAddressAsPrincipal: {"address-as-principal",
@@ -226,7 +226,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 			"the rule is enforced without the HTTP attributes, so it denies more than intended.",
 		"Declare the protocol (appProtocol: http, or a port name such as http-web), or limit the rule to the HTTP " +
 			"ports with the ports field."},
-	trapGatewaysToo: {"gateways-too",
+	trapAlsoAppliesToGateways: {"gateways-too",
 		"{0} also enforces this policy because the policy has no selector. Clients outside the mesh have no " +
 			"identity, so ALLOW rules that require an identity never match their requests.",
 		"Add an ALLOW policy that targets Gateway {1} for external traffic, or add a selector for the intended workloads."},
@@ -238,7 +238,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 			"(the default) does not handle traffic to pod IPs.",
 		"Label the waypoint with istio.io/waypoint-for: all, label the pods with istio.io/use-waypoint, and target " +
 			"the Gateway in targetRefs. Alternatively, give the Service a cluster IP."},
-	trapAroundWaypoint: {"around-waypoint",
+	trapWaypointBypass: {"around-waypoint",
 		"Clients that bypass the waypoint also bypass policies with targetRefs, and no ALLOW policy protects the " +
 			"pods of {0}. This affects clients that connect to a pod IP, clients with a sidecar, and ingress " +
 			"gateways (unless the Service is labeled istio.io/ingress-use-waypoint: true).",
@@ -249,8 +249,8 @@ var traps = [trapCount]struct{ id, text, fix string }{
 }
 
 // gravity is the order of traps in an answer.
-var gravity = func() (out []string) {
-	for _, t := range traps {
+var trapIDsBySeverity = func() (out []string) {
+	for _, t := range trapTemplates {
 		if !slices.Contains(out, t.id) {
 			out = append(out, t.id)
 		}
@@ -259,45 +259,45 @@ var gravity = func() (out []string) {
 }()
 
 // TrapIDs lists what Trap.ID can be, the gravest first.
-func TrapIDs() []string { return slices.Clone(gravity) }
+func TrapIDs() []string { return slices.Clone(trapIDsBySeverity) }
 
 // trap records a trap once. Field is where in the policy.
-func (e *enquiry) trap(kind trapKind, field string, args ...any) {
+func (e *enforcementQuery) addTrap(kind trapKind, field string, args ...any) {
 	var pairs []string
 	for i, a := range args {
 		pairs = append(pairs, fmt.Sprintf("{%d}", i), fmt.Sprint(a))
 	}
 	r := strings.NewReplacer(pairs...)
-	t := Trap{ID: traps[kind].id, Field: field, Text: r.Replace(traps[kind].text), Fix: r.Replace(traps[kind].fix)}
-	if !slices.Contains(e.out.Traps, t) {
-		e.out.Traps = append(e.out.Traps, t)
+	t := Trap{ID: trapTemplates[kind].id, Field: field, Text: r.Replace(trapTemplates[kind].text), Fix: r.Replace(trapTemplates[kind].fix)}
+	if !slices.Contains(e.result.Traps, t) {
+		e.result.Traps = append(e.result.Traps, t)
 	}
 }
 
 // mentioned is how many names a sentence bears.
-const mentioned = 4
+const maxListedNames = 4
 
 func joinNames(names []string) string {
-	if len(names) > mentioned {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:mentioned], ", "), len(names)-mentioned)
+	if len(names) > maxListedNames {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxListedNames], ", "), len(names)-maxListedNames)
 	}
 	return strings.Join(names, ", ")
 }
 
-func joinTargets(objects []Object) string {
+func joinObjectNames(objects []Object) string {
 	names := make([]string, len(objects))
-	for i, o := range objects[:min(len(objects), mentioned)] { // there may be thousands
+	for i, o := range objects[:min(len(objects), maxListedNames)] { // there may be thousands
 		names[i] = o.String()
 	}
 	return joinNames(names)
 }
 
-func joinObjects(workloads []*Workload) string {
+func joinWorkloadNames(workloads []*Workload) string {
 	var objects []Object
 	for _, w := range workloads {
 		objects = append(objects, w.object())
 	}
-	return joinTargets(objects)
+	return joinObjectNames(objects)
 }
 
 func joinPorts(ports []uint16) string {

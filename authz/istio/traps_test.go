@@ -11,15 +11,15 @@ import (
 // The fixtures in testdata/enforce show each trap and its words. These tests say where a trap begins and ends.
 
 const (
-	forCart     = `targetRefs: [{kind: Service, name: cart}]`
-	selectsCart = `selector: {matchLabels: {app: cart}}`
+	cartTargetRefs = `targetRefs: [{kind: Service, name: cart}]`
+	cartSelector   = `selector: {matchLabels: {app: cart}}`
 
-	fromWaypoint = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
-	fromWeb      = `rules: [{from: [{source: {namespaces: [web]}}]}]`
+	rulesFromWaypoint = `rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/waypoint]}}]}]`
+	rulesFromWeb      = `rules: [{from: [{source: {namespaces: [web]}}]}]`
 )
 
 // shop is a mesh in which each of the services has an HTTP port and a workload in ambient mode, behind one waypoint.
-func shop(services ...string) *Mesh {
+func newShopMesh(services ...string) *Mesh {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "waypoint"}}}
 	for _, name := range services {
 		m.Services = append(m.Services, Service{
@@ -32,18 +32,18 @@ func shop(services ...string) *Mesh {
 }
 
 // enforcement asks twice, since what the mesh remembers of a question must not change the answer.
-func enforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
+func queryEnforcement(t *testing.T, m *Mesh, p Policy) Enforcement {
 	t.Helper()
-	who := m.Enforcements()
-	first := who(&p)
-	if again := who(&p); !reflect.DeepEqual(first, again) {
-		t.Errorf("at first:\n%sthen:\n%s", answer(first), answer(again))
+	query := m.Enforcements()
+	first := query(&p)
+	if again := query(&p); !reflect.DeepEqual(first, again) {
+		t.Errorf("at first:\n%sthen:\n%s", formatEnforcement(first), formatEnforcement(again))
 	}
 	return first
 }
 
 // trapsOf lists the traps of an answer, each as id or id@field.
-func trapsOf(e Enforcement) string {
+func formatTraps(e Enforcement) string {
 	var all []string
 	for _, t := range e.Traps {
 		all = append(all, strings.TrimSuffix(t.ID+"@"+t.Field, "@"))
@@ -51,8 +51,8 @@ func trapsOf(e Enforcement) string {
 	return strings.Join(all, " ")
 }
 
-func TestEnforcers(t *testing.T) {
-	m := shop("cart", "db")
+func TestEnforcerKinds(t *testing.T) {
+	m := newShopMesh("cart", "db")
 	m.Services[1].Ports = []Port{{3306, false}}
 	m.Gateways = append(m.Gateways, Gateway{Namespace: "shop", Name: "ingress", Class: "istio"})
 	m.Workloads = append(m.Workloads,
@@ -67,8 +67,8 @@ func TestEnforcers(t *testing.T) {
 		`selector: {matchLabels: {app: classic}}`:                                "gateway: Workload shop/classic guards Workload shop/classic, HTTP",
 		`selector: {matchLabels: {app: old}}, action: AUDIT`:                     "sidecar: Workload shop/old guards Workload shop/old, HTTP",
 	} {
-		e := enforcement(t, m, policyOf(t, "shop", fields))
-		if got := answer(e); got != want+"\n" {
+		e := queryEnforcement(t, m, parsePolicy(t, "shop", fields))
+		if got := formatEnforcement(e); got != want+"\n" {
 			t.Errorf("%s:\n%swant %s", fields, got, want)
 		}
 		if e.Policy != (Object{"security.istio.io", "AuthorizationPolicy", "shop", "p"}) {
@@ -77,7 +77,7 @@ func TestEnforcers(t *testing.T) {
 	}
 }
 
-func TestTrapsOfAttachedPolicies(t *testing.T) {
+func TestTargetRefsPolicyTraps(t *testing.T) {
 	const custom = `, action: CUSTOM, provider: {name: opa}`
 	for _, c := range []struct {
 		version Version
@@ -85,44 +85,44 @@ func TestTrapsOfAttachedPolicies(t *testing.T) {
 		want    string
 	}{
 		// Only a dry run of action CUSTOM is enforced, only since 1.30, and only where there is a waypoint.
-		{Newest, asDryRun(policyOf(t, "shop", forCart+custom)), "dry-run-enforced"},
-		{Newest, policyOf(t, "shop", forCart+custom), ""},
-		{Newest, asDryRun(policyOf(t, "shop", forCart)), ""},
-		{V127, asDryRun(policyOf(t, "shop", forCart+custom)), ""},
-		{Newest, asDryRun(policyOf(t, "shop", forHelloworld+custom)), "target-missing@targetRefs[0].name"},
+		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), "dry-run-enforced"},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+custom), ""},
+		{Newest, asDryRun(parsePolicy(t, "shop", cartTargetRefs)), ""},
+		{V127, asDryRun(parsePolicy(t, "shop", cartTargetRefs+custom)), ""},
+		{Newest, asDryRun(parsePolicy(t, "shop", helloworldTargetRefs+custom)), "target-missing@targetRefs[0].name"},
 
 		// All ports are HTTP.
-		{Newest, policyOf(t, "shop", forCart+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`), ""},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`), ""},
 
 		// Wherever a principal stands, and nowhere else.
-		{Newest, policyOf(t, "shop", forCart+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`), "spiffe-prefix@rules[0].from[0].source.notPrincipals"},
-		{Newest, policyOf(t, "shop", forCart+`, rules: [{when: [{key: source.principal, notValues: ["spiffe://a"]}]}]`), "spiffe-prefix@rules[0].when[0]"},
-		{Newest, policyOf(t, "shop", forCart+`, rules: [{when: [{key: destination.ip, values: [10.0.0.1]}]}]`), ""},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{from: [{source: {notPrincipals: ["spiffe://a"]}}]}]`), "spiffe-prefix@rules[0].from[0].source.notPrincipals"},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{when: [{key: source.principal, notValues: ["spiffe://a"]}]}]`), "spiffe-prefix@rules[0].when[0]"},
+		{Newest, parsePolicy(t, "shop", cartTargetRefs+`, rules: [{when: [{key: destination.ip, values: [10.0.0.1]}]}]`), ""},
 	} {
-		m := shop("cart")
+		m := newShopMesh("cart")
 		m.Version = c.version
-		if got := trapsOf(enforcement(t, m, c.policy)); got != c.want {
+		if got := formatTraps(queryEnforcement(t, m, c.policy)); got != c.want {
 			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
 }
 
 // An ALLOW policy of a whole namespace shuts out the clients of its ingress gateway if a rule is about clients. That is said once.
-func TestTrapOfIngressGateways(t *testing.T) {
+func TestIngressGatewayTrap(t *testing.T) {
 	m := &Mesh{Gateways: []Gateway{{Namespace: "shop", Name: "ingress", Class: "istio"}}}
 	for fields, want := range map[string]string{
 		`rules: [{}, {when: [{key: source.namespace, values: [a]}]}, {from: [{source: {namespaces: [b]}}]}]`: "gateways-too@rules[1].when[0]",
 		`rules: [{when: [{key: destination.port, values: ["80"]}]}]`:                                         "",
-		`action: DENY, ` + fromWeb: "",
+		`action: DENY, ` + rulesFromWeb: "",
 	} {
-		if got := trapsOf(enforcement(t, m, policyOf(t, "shop", fields))); got != want {
+		if got := formatTraps(queryEnforcement(t, m, parsePolicy(t, "shop", fields))); got != want {
 			t.Errorf("%s: %q, want %q", fields, got, want)
 		}
 	}
 }
 
 // Traffic to a workload's own address goes through the waypoint that it names, if that is one for workloads.
-func TestWaypointsOfWorkloads(t *testing.T) {
+func TestWorkloadWaypointTraps(t *testing.T) {
 	const unused, behind = "waypoint-unused", "selector-behind-waypoint"
 	for _, c := range []struct {
 		class, takes, named  string
@@ -136,12 +136,12 @@ func TestWaypointsOfWorkloads(t *testing.T) {
 		{"", "service", "waypoint", Ambient, unused, ""},
 		{"istio", "all", "waypoint", Ambient, "", ""},
 	} {
-		m := shop("cart")
+		m := newShopMesh("cart")
 		m.Services = nil
 		m.Gateways[0].Class, m.Gateways[0].For = c.class, c.takes
 		m.Workloads[0].Mode, m.Workloads[0].Waypoint = c.mode, &Object{Namespace: "shop", Name: c.named}
-		attached := trapsOf(enforcement(t, m, policyOf(t, "shop", forWaypoint)))
-		bySelector := trapsOf(enforcement(t, m, policyOf(t, "shop", selectsCart+", "+fromWeb)))
+		attached := formatTraps(queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs)))
+		bySelector := formatTraps(queryEnforcement(t, m, parsePolicy(t, "shop", cartSelector+", "+rulesFromWeb)))
 		if attached != c.attached || bySelector != c.bySelector {
 			t.Errorf("%+v: %q and %q", c, attached, bySelector)
 		}
@@ -149,9 +149,9 @@ func TestWaypointsOfWorkloads(t *testing.T) {
 }
 
 // A waypoint can be gone around unless ALLOW policies are enforced at the pods, and none of their rules is for everybody.
-func TestWaysAroundAWaypoint(t *testing.T) {
-	in := func(namespace, fields string) Policy { return policyOf(t, namespace, fields) }
-	closes := in("shop", selectsCart+", "+fromWaypoint)
+func TestWaypointBypassTrap(t *testing.T) {
+	in := func(namespace, fields string) Policy { return parsePolicy(t, namespace, fields) }
+	closes := in("shop", cartSelector+", "+rulesFromWaypoint)
 	for name, c := range map[string]struct {
 		mode     Mode
 		policies []Policy
@@ -162,26 +162,26 @@ func TestWaysAroundAWaypoint(t *testing.T) {
 		"pods outside of the mesh": {NotInMesh, []Policy{}, false},
 		"by selector":              {Ambient, []Policy{closes}, false},
 		"by a condition":           {Ambient, []Policy{in("shop", `rules: [{when: [{key: source.namespace, values: [shop]}]}]`)}, false},
-		"for the namespace":        {Ambient, []Policy{in("shop", fromWaypoint)}, false},
-		"for the mesh":             {Ambient, []Policy{in("istio-system", fromWaypoint)}, false},
-		"for another namespace":    {Ambient, []Policy{in("web", fromWaypoint)}, true},
+		"for the namespace":        {Ambient, []Policy{in("shop", rulesFromWaypoint)}, false},
+		"for the mesh":             {Ambient, []Policy{in("istio-system", rulesFromWaypoint)}, false},
+		"for another namespace":    {Ambient, []Policy{in("web", rulesFromWaypoint)}, true},
 		"for other pods":           {Ambient, []Policy{in("shop", `selector: {matchLabels: {app: cart, team: web}}`)}, true},
-		"for the waypoint":         {Ambient, []Policy{in("shop", forCart+", "+fromWaypoint)}, true},
-		"a denial":                 {Ambient, []Policy{in("shop", "action: DENY, "+fromWeb)}, true},
+		"for the waypoint":         {Ambient, []Policy{in("shop", cartTargetRefs+", "+rulesFromWaypoint)}, true},
+		"a denial":                 {Ambient, []Policy{in("shop", "action: DENY, "+rulesFromWeb)}, true},
 		"a dry run":                {Ambient, []Policy{asDryRun(closes)}, true},
 		"and one for everybody":    {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
 		"GET for all at a sidecar": {HasSidecar, []Policy{in("shop", `rules: [{to: [{operation: {methods: [GET]}}]}]`)}, true},
 		"tokens at a sidecar":      {HasSidecar, []Policy{in("shop", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)}, false},
 		"a rule that needs HTTP":   {Ambient, []Policy{in("shop", `rules: [{to: [{operation: {ports: ["80"], methods: [GET]}}]}]`)}, false},
 	} {
-		m := shop("cart")
+		m := newShopMesh("cart")
 		m.Workloads[0].Mode, m.Policies = c.mode, c.policies
 		want := ""
 		if c.open {
 			want = "around-waypoint"
 		}
-		for _, target := range []string{forCart, forWaypoint} {
-			if got := trapsOf(enforcement(t, m, in("shop", target))); got != want {
+		for _, target := range []string{cartTargetRefs, waypointTargetRefs} {
+			if got := formatTraps(queryEnforcement(t, m, in("shop", target))); got != want {
 				t.Errorf("%s, %s: %q, want %q", name, target, got, want)
 			}
 		}
@@ -189,14 +189,14 @@ func TestWaysAroundAWaypoint(t *testing.T) {
 }
 
 // Behind a waypoint a ztunnel takes the waypoint for the client. That matters for the rules that the ztunnel gets.
-func TestTheWaypointAsTheClient(t *testing.T) {
+func TestZtunnelSeesWaypointAsClient(t *testing.T) {
 	const (
 		behind   = "selector-behind-waypoint"
 		withHTTP = `to: [{operation: {ports: ["80"], methods: [GET]}}]`
 		l7       = "l7-at-ztunnel@rules[0].to[0].operation.methods "
 		hidden   = "sees-waypoint-identity@rules[0].from[0].source.namespaces "
 	)
-	cart := func(fields string) Policy { return policyOf(t, "shop", selectsCart+", "+fields) }
+	cart := func(fields string) Policy { return parsePolicy(t, "shop", cartSelector+", "+fields) }
 	for _, c := range []struct {
 		version Version
 		mode    Mode
@@ -206,37 +206,37 @@ func TestTheWaypointAsTheClient(t *testing.T) {
 		{Newest, Ambient, cart(`rules: [{from: [{source: {ipBlocks: [10.0.0.0/8]}}]}]`), behind},
 		{Newest, Ambient, cart(`rules: [{from: [{source: {namespaces: [shop]}}], ` + withHTTP + `}]`), l7 + "waypoint-denied@rules " + behind},
 		{Newest, Ambient, cart(`action: DENY, rules: [{from: [{source: {namespaces: [web]}}], ` + withHTTP + `}]`), l7 + hidden + behind},
-		{Newest, HasSidecar, cart("action: DENY, " + fromWeb), behind},
-		{Newest, Ambient, cart("action: AUDIT, " + fromWeb), "action-at-ztunnel@action " + behind},
-		{Newest, Ambient, cart("action: CUSTOM, " + fromWeb), "action-at-ztunnel@action " + behind},
-		{Newest, Ambient, asDryRun(cart("action: DENY, " + fromWeb)), "dry-run-at-ztunnel " + behind},
-		{V124, Ambient, asDryRun(cart("action: DENY, " + fromWeb)), "dry-run-enforced " + hidden + behind},
+		{Newest, HasSidecar, cart("action: DENY, " + rulesFromWeb), behind},
+		{Newest, Ambient, cart("action: AUDIT, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
+		{Newest, Ambient, cart("action: CUSTOM, " + rulesFromWeb), "action-at-ztunnel@action " + behind},
+		{Newest, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-at-ztunnel " + behind},
+		{V124, Ambient, asDryRun(cart("action: DENY, " + rulesFromWeb)), "dry-run-enforced " + hidden + behind},
 	} {
-		m := shop("cart")
+		m := newShopMesh("cart")
 		m.Version, m.Workloads[0].Mode = c.version, c.mode
-		if got := trapsOf(enforcement(t, m, c.policy)); got != c.want {
+		if got := formatTraps(queryEnforcement(t, m, c.policy)); got != c.want {
 			t.Errorf("%v, %v %v: %q, want %q", c.version, c.policy.Annotations, c.policy.Spec, got, c.want)
 		}
 	}
 }
 
 // An ALLOW policy for other clients does not shut out the waypoint if, at each of its pods, another one lets the waypoint in.
-func TestAnotherPolicyLetsTheWaypointIn(t *testing.T) {
-	cart, db := policyOf(t, "shop", selectsCart+", "+fromWaypoint), policyOf(t, "shop", `selector: {matchLabels: {app: db}}, `+fromWaypoint)
+func TestWaypointAllowedByAnotherPolicy(t *testing.T) {
+	cart, db := parsePolicy(t, "shop", cartSelector+", "+rulesFromWaypoint), parsePolicy(t, "shop", `selector: {matchLabels: {app: db}}, `+rulesFromWaypoint)
 	for name, c := range map[string]struct {
 		policies []Policy
 		denied   bool
 	}{
 		"for each":          {[]Policy{cart, db}, false},
 		"for one":           {[]Policy{cart}, true},
-		"for the namespace": {[]Policy{policyOf(t, "shop", fromWaypoint)}, false},
-		"for the mesh":      {[]Policy{policyOf(t, "istio-system", fromWaypoint)}, false},
-		"for other clients": {[]Policy{policyOf(t, "shop", fromWeb)}, true},
-		"a denial":          {[]Policy{policyOf(t, "shop", "action: DENY, "+fromWaypoint)}, true},
+		"for the namespace": {[]Policy{parsePolicy(t, "shop", rulesFromWaypoint)}, false},
+		"for the mesh":      {[]Policy{parsePolicy(t, "istio-system", rulesFromWaypoint)}, false},
+		"for other clients": {[]Policy{parsePolicy(t, "shop", rulesFromWeb)}, true},
+		"a denial":          {[]Policy{parsePolicy(t, "shop", "action: DENY, "+rulesFromWaypoint)}, true},
 	} {
-		m := shop("cart", "db")
+		m := newShopMesh("cart", "db")
 		m.Policies = c.policies
-		got := trapsOf(enforcement(t, m, policyOf(t, "shop", `selector: {matchLabels: {team: shop}}, `+fromWeb)))
+		got := formatTraps(queryEnforcement(t, m, parsePolicy(t, "shop", `selector: {matchLabels: {team: shop}}, `+rulesFromWeb)))
 		if strings.Contains(got, "waypoint-denied") != c.denied {
 			t.Errorf("%s: %q", name, got)
 		}
@@ -244,12 +244,12 @@ func TestAnotherPolicyLetsTheWaypointIn(t *testing.T) {
 }
 
 // A sentence names four services, in the order of the mesh, and counts the others.
-func TestServicesInASentence(t *testing.T) {
+func TestTrapTextAbbreviatesServiceList(t *testing.T) {
 	const four = "Traffic to Service shop/a, Service shop/b, Service shop/c, Service shop/d "
-	backwards := shop("a", "b", "c", "d")
+	backwards := newShopMesh("a", "b", "c", "d")
 	slices.Reverse(backwards.Workloads)
 	// For a policy without a selector a service counts if it is of its namespace, with pods or without.
-	wide := shop("a", "b", "c", "d", "e", "f", "g")
+	wide := newShopMesh("a", "b", "c", "d", "e", "f", "g")
 	wide.Services[6].Namespace, wide.Workloads = "web", wide.Workloads[:1]
 	for _, c := range []struct {
 		mesh         *Mesh
@@ -258,22 +258,22 @@ func TestServicesInASentence(t *testing.T) {
 		{backwards, `selector: {matchLabels: {team: shop}}, rules: [{}]`, four + "goes through"},
 		{wide, `rules: [{}]`, four + "and 2 more goes through"},
 	} {
-		if e := enforcement(t, c.mesh, policyOf(t, "shop", c.fields)); len(e.Traps) != 1 || !strings.HasPrefix(e.Traps[0].Text, c.want) {
-			t.Errorf("%s:\n%swant %s", c.fields, answer(e), c.want)
+		if e := queryEnforcement(t, c.mesh, parsePolicy(t, "shop", c.fields)); len(e.Traps) != 1 || !strings.HasPrefix(e.Traps[0].Text, c.want) {
+			t.Errorf("%s:\n%swant %s", c.fields, formatEnforcement(e), c.want)
 		}
 	}
 }
 
 // Of the services behind a waypoint, the first four that fall into a trap stand for all.
-func TestFewOfManyServices(t *testing.T) {
-	m := shop("fine", "s1", "s2", "s3", "s4", "s5", "s6")
-	m.Policies = []Policy{policyOf(t, "shop", `selector: {matchLabels: {app: fine}}, `+fromWaypoint)}
+func TestTrapsLimitedToFourServices(t *testing.T) {
+	m := newShopMesh("fine", "s1", "s2", "s3", "s4", "s5", "s6")
+	m.Policies = []Policy{parsePolicy(t, "shop", `selector: {matchLabels: {app: fine}}, `+rulesFromWaypoint)}
 	for i := 1; i < len(m.Services); i++ {
 		m.Services[i].Ports = []Port{{3306, false}}
 	}
-	e := enforcement(t, m, policyOf(t, "shop", forWaypoint+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
+	e := queryEnforcement(t, m, parsePolicy(t, "shop", waypointTargetRefs+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	if len(e.Traps) != 8 {
-		t.Fatal(answer(e))
+		t.Fatal(formatEnforcement(e))
 	}
 	for i, trap := range e.Traps {
 		id, service := []string{"l7-on-tcp-port", "around-waypoint"}[i/4], fmt.Sprint("Service shop/s", i%4+1)

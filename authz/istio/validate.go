@@ -15,16 +15,16 @@ import (
 func (p *Policy) Validate(v Version) error {
 	t := Target{Version: v}
 	t = t.withDefaults()
-	if problems := t.problems(p); len(problems) > 0 {
+	if problems := t.attachmentErrors(p); len(problems) > 0 {
 		return errors.Join(problems...)
 	}
 	if _, known := securityv1beta1.AuthorizationPolicy_Action_name[int32(p.Spec.GetAction())]; !known {
-		return p.wrap(unknownAction(p))
+		return p.wrapError(unknownActionError(p))
 	}
-	return errors.Join(validate(p, t.Version)...)
+	return errors.Join(validatePolicy(p, t.Version)...)
 }
 
-func unknownAction(p *Policy) error {
+func unknownActionError(p *Policy) error {
 	return fmt.Errorf("action: invalid value %s: must be ALLOW, DENY, AUDIT or CUSTOM", p.Spec.GetAction())
 }
 
@@ -34,63 +34,63 @@ func unknownAction(p *Policy) error {
 //   - DENY and CUSTOM policies without rules, which do nothing;
 //   - the annotation of dry runs with a value that is no boolean, which istiod does not follow: the policy is enforced;
 //   - that annotation on AUDIT policies, and on those of action CUSTOM, which are then stricter (see Custom).
-func validate(p *Policy, v Version) []error {
-	c := checker{version: v, wrap: p.wrap}
+func validatePolicy(p *Policy, v Version) []error {
+	c := validator{version: v, wrapError: p.wrapError}
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
 	switch {
 	case custom && len(p.Spec.GetRules()) > 0 && p.Spec.GetProvider().GetName() == "":
-		c.add("provider.name", errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
+		c.addError("provider.name", errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
 	case !custom && p.Spec.GetProvider() != nil:
-		c.add("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
+		c.addError("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
 	}
 	for i, r := range p.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
 		if r == nil {
-			c.add(path, errors.New("null"))
+			c.addError(path, errors.New("null"))
 			continue
 		}
 		for j, from := range r.GetFrom() {
-			c.source(fmt.Sprintf("%s.from[%d].source", path, j), from.GetSource(), custom)
+			c.checkSource(fmt.Sprintf("%s.from[%d].source", path, j), from.GetSource(), custom)
 		}
 		for j, to := range r.GetTo() {
-			c.operation(fmt.Sprintf("%s.to[%d].operation", path, j), to.GetOperation())
+			c.checkOperation(fmt.Sprintf("%s.to[%d].operation", path, j), to.GetOperation())
 		}
 		for j, when := range r.GetWhen() {
-			c.condition(fmt.Sprintf("%s.when[%d]", path, j), when, custom)
+			c.checkCondition(fmt.Sprintf("%s.when[%d]", path, j), when, custom)
 		}
 	}
 	return c.errs
 }
 
 // checker collects what is wrong.
-type checker struct {
-	version Version
-	wrap    func(error) error // names the object
-	errs    []error
+type validator struct {
+	version   Version
+	wrapError func(error) error // names the object
+	errs      []error
 }
 
-func (c *checker) add(path string, err error) {
+func (c *validator) addError(path string, err error) {
 	if err != nil {
-		c.errs = append(c.errs, c.wrap(fmt.Errorf("%s: %w", path, err)))
+		c.errs = append(c.errs, c.wrapError(fmt.Errorf("%s: %w", path, err)))
 	}
 }
 
 // values checks each value of a list. An empty one is never right.
-func (c *checker) values(path string, values []string, check func(string) error) {
+func (c *validator) checkValues(path string, values []string, check func(string) error) {
 	for _, v := range values {
 		if v == "" {
-			c.add(path, errors.New("values must not be empty"))
+			c.addError(path, errors.New("values must not be empty"))
 		} else if check != nil {
-			c.add(path, check(v))
+			c.addError(path, check(v))
 		}
 	}
 }
 
 // attachment checks what a policy of either kind says about where it applies.
-func (c *checker) attachment(p attachable) {
+func (c *validator) checkAttachment(p attachablePolicy) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
-			c.add("selector.matchLabels", fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
+			c.addError("selector.matchLabels", fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
 				"are not allowed", k, v))
 		}
 	}
@@ -101,7 +101,7 @@ func (c *checker) attachment(p attachable) {
 		}
 	}
 	if set > 1 {
-		c.add("targetRefs", errors.New("only one of selector, targetRef and targetRefs may be set"))
+		c.addError("targetRefs", errors.New("only one of selector, targetRef and targetRefs may be set"))
 	}
 	for i, ref := range targetRefs(p) {
 		path := fmt.Sprintf("targetRefs[%d]", i)
@@ -109,29 +109,29 @@ func (c *checker) attachment(p attachable) {
 			path = "targetRef"
 		}
 		if ref.GetName() == "" {
-			c.add(path+".name", errors.New("empty"))
+			c.addError(path+".name", errors.New("empty"))
 		}
 		if ref.GetNamespace() != "" {
-			c.add(path+".namespace", fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
+			c.addError(path+".namespace", fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
 		}
 		switch {
 		case ref.GetKind() == "HTTPRoute" && ref.GetGroup() == gatewayGroup:
-			c.add(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
+			c.addError(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
 				"only for authorization at ingress gateways, with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true"))
-		case !knownTarget(ref):
-			c.add(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
+		case !isSupportedTarget(ref):
+			c.addError(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
-		case ref.GetKind() == "GatewayClass" && !c.version.ownNamespaces():
-			c.add(path+".kind", fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
+		case ref.GetKind() == "GatewayClass" && !c.version.scopesGatewayRefs():
+			c.addError(path+".kind", fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
 				"1.25 or later", c.version))
 		}
 	}
 }
 
-var errCustom = errors.New("identity fields are not supported with action CUSTOM")
+var errIdentityInCustom = errors.New("identity fields are not supported with action CUSTOM")
 
-func (c *checker) source(path string, s *securityv1beta1.Source, custom bool) {
+func (c *validator) checkSource(path string, s *securityv1beta1.Source, custom bool) {
 	// Where a list stands in the object, and what its values must be. Identities are those that CUSTOM does not have.
 	lists := []struct {
 		name     string
@@ -142,10 +142,10 @@ func (c *checker) source(path string, s *securityv1beta1.Source, custom bool) {
 		{"principals", s.GetPrincipals(), nil, true}, {"notPrincipals", s.GetNotPrincipals(), nil, true},
 		{"requestPrincipals", s.GetRequestPrincipals(), nil, true}, {"notRequestPrincipals", s.GetNotRequestPrincipals(), nil, true},
 		{"namespaces", s.GetNamespaces(), nil, true}, {"notNamespaces", s.GetNotNamespaces(), nil, true},
-		{"serviceAccounts", s.GetServiceAccounts(), isServiceAccount, true}, {"notServiceAccounts", s.GetNotServiceAccounts(), isServiceAccount, true},
-		{"trustDomains", s.GetTrustDomains(), isTrustDomain, true}, {"notTrustDomains", s.GetNotTrustDomains(), isTrustDomain, true},
-		{"ipBlocks", s.GetIpBlocks(), isCIDR, false}, {"notIpBlocks", s.GetNotIpBlocks(), isCIDR, false},
-		{"remoteIpBlocks", s.GetRemoteIpBlocks(), isCIDR, false}, {"notRemoteIpBlocks", s.GetNotRemoteIpBlocks(), isCIDR, false},
+		{"serviceAccounts", s.GetServiceAccounts(), validateServiceAccount, true}, {"notServiceAccounts", s.GetNotServiceAccounts(), validateServiceAccount, true},
+		{"trustDomains", s.GetTrustDomains(), validateTrustDomain, true}, {"notTrustDomains", s.GetNotTrustDomains(), validateTrustDomain, true},
+		{"ipBlocks", s.GetIpBlocks(), validateCIDR, false}, {"notIpBlocks", s.GetNotIpBlocks(), validateCIDR, false},
+		{"remoteIpBlocks", s.GetRemoteIpBlocks(), validateCIDR, false}, {"notRemoteIpBlocks", s.GetNotRemoteIpBlocks(), validateCIDR, false},
 	}
 	empty := true
 	for _, l := range lists {
@@ -153,99 +153,99 @@ func (c *checker) source(path string, s *securityv1beta1.Source, custom bool) {
 			continue
 		}
 		empty = false
-		c.values(path+"."+l.name, l.values, l.check)
+		c.checkValues(path+"."+l.name, l.values, l.check)
 		if custom && l.identity {
-			c.add(path+"."+l.name, errCustom)
+			c.addError(path+"."+l.name, errIdentityInCustom)
 		}
 	}
 	if empty {
-		c.add(path, errors.New("must not be empty; omit `from` to match all clients"))
+		c.addError(path, errors.New("must not be empty; omit `from` to match all clients"))
 	}
 	accounts := len(s.GetServiceAccounts()) + len(s.GetNotServiceAccounts())
 	if accounts > 0 && len(s.GetPrincipals())+len(s.GetNotPrincipals())+len(s.GetNamespaces())+len(s.GetNotNamespaces()) > 0 {
-		c.add(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
+		c.addError(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
 	}
 	for _, l := range [][]string{s.GetServiceAccounts(), s.GetNotServiceAccounts()} {
-		c.add(path+".serviceAccounts", atMostAccounts(l))
+		c.addError(path+".serviceAccounts", validateAccountCount(l))
 	}
-	if accounts > 0 && !c.version.serviceAccounts() {
-		c.add(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", c.version))
+	if accounts > 0 && !c.version.supportsServiceAccounts() {
+		c.addError(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", c.version))
 	}
-	if len(s.GetTrustDomains())+len(s.GetNotTrustDomains()) > 0 && !c.version.trustDomains() {
-		c.add(path+".trustDomains", fmt.Errorf("not supported by istiod %s; requires 1.30.2 or later", c.version))
+	if len(s.GetTrustDomains())+len(s.GetNotTrustDomains()) > 0 && !c.version.supportsTrustDomains() {
+		c.addError(path+".trustDomains", fmt.Errorf("not supported by istiod %s; requires 1.30.2 or later", c.version))
 	}
 }
 
-func (c *checker) operation(path string, o *securityv1beta1.Operation) {
+func (c *validator) checkOperation(path string, o *securityv1beta1.Operation) {
 	lists := []struct {
 		name   string
 		values []string
 		check  func(string) error
 	}{
 		{"hosts", o.GetHosts(), nil}, {"notHosts", o.GetNotHosts(), nil},
-		{"ports", o.GetPorts(), isPort}, {"notPorts", o.GetNotPorts(), isPort},
+		{"ports", o.GetPorts(), validatePort}, {"notPorts", o.GetNotPorts(), validatePort},
 		{"methods", o.GetMethods(), nil}, {"notMethods", o.GetNotMethods(), nil},
-		{"paths", o.GetPaths(), c.isPath}, {"notPaths", o.GetNotPaths(), c.isPath},
+		{"paths", o.GetPaths(), c.validatePath}, {"notPaths", o.GetNotPaths(), c.validatePath},
 	}
 	empty := true
 	for _, l := range lists {
 		empty = empty && len(l.values) == 0
-		c.values(path+"."+l.name, l.values, l.check)
+		c.checkValues(path+"."+l.name, l.values, l.check)
 	}
 	if empty {
-		c.add(path, errors.New("must not be empty; omit `to` to match all requests"))
+		c.addError(path, errors.New("must not be empty; omit `to` to match all requests"))
 	}
 }
 
-func (c *checker) condition(path string, w *securityv1beta1.Condition, custom bool) {
+func (c *validator) checkCondition(path string, w *securityv1beta1.Condition, custom bool) {
 	key := w.GetKey()
-	check, err := c.attribute(key)
+	check, err := c.valueCheckFor(key)
 	if err != nil {
-		c.add(path+".key", err)
+		c.addError(path+".key", err)
 		return
 	}
 	if len(w.GetValues())+len(w.GetNotValues()) == 0 {
-		c.add(path, errors.New("values or notValues must be set"))
+		c.addError(path, errors.New("values or notValues must be set"))
 	}
-	c.values(path+".values", w.GetValues(), check)
-	c.values(path+".notValues", w.GetNotValues(), check)
+	c.checkValues(path+".values", w.GetValues(), check)
+	c.checkValues(path+".notValues", w.GetNotValues(), check)
 	switch key {
 	case "source.serviceAccount":
-		c.add(path+".values", atMostAccounts(w.GetValues()))
-		c.add(path+".notValues", atMostAccounts(w.GetNotValues()))
+		c.addError(path+".values", validateAccountCount(w.GetValues()))
+		c.addError(path+".notValues", validateAccountCount(w.GetNotValues()))
 		fallthrough
 	case "source.namespace", "source.trustDomain", "source.principal":
 		if custom {
-			c.add(path+".key", errCustom)
+			c.addError(path+".key", errIdentityInCustom)
 		}
 	}
 	if custom && strings.HasPrefix(key, "request.auth.") {
-		c.add(path+".key", errCustom)
+		c.addError(path+".key", errIdentityInCustom)
 	}
 }
 
 // attribute returns the check for an attribute's values.
-func (c *checker) attribute(key string) (func(string) error, error) {
+func (c *validator) valueCheckFor(key string) (func(string) error, error) {
 	unknown := func(hint string) error { return fmt.Errorf("unknown attribute %q%s", key, hint) }
 	switch key {
 	case "":
 		return nil, errors.New("empty")
 	case "source.ip", "remote.ip", "destination.ip":
-		return isCIDR, nil
+		return validateCIDR, nil
 	case "destination.port":
-		return isPort, nil
+		return validatePort, nil
 	case "source.namespace", "source.principal", "request.auth.principal", "request.auth.audiences", "request.auth.presenter", "connection.sni":
 		return nil, nil
 	case "source.serviceAccount":
-		if !c.version.serviceAccounts() {
+		if !c.version.supportsServiceAccounts() {
 			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.25 or later", c.version))
 		}
-		return isServiceAccount, nil
+		return validateServiceAccount, nil
 	case "source.trustDomain":
-		if !c.version.trustDomains() {
+		if !c.version.supportsTrustDomains() {
 			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.30.2 or later", c.version))
 		}
-		return isWildcard, nil
+		return validateWildcard, nil
 	case "destination.namespace":
 		return nil, unknown("; a policy applies to its own namespace")
 	case "destination.name", "destination.user":
@@ -265,25 +265,25 @@ func (c *checker) attribute(key string) (func(string) error, error) {
 	return nil, unknown("")
 }
 
-func isCIDR(v string) error {
-	_, err := cidr(v)
+func validateCIDR(v string) error {
+	_, err := parseCIDR(v)
 	return err
 }
 
-func isPort(v string) error {
-	_, err := destinationPort(v)
+func validatePort(v string) error {
+	_, err := portPermission(v)
 	return err
 }
 
 // atMostAccounts is a limit of the API on a list of service accounts.
-func atMostAccounts(list []string) error {
+func validateAccountCount(list []string) error {
 	if len(list) > 16 {
 		return fmt.Errorf("too many service accounts (%d): at most 16 are allowed", len(list))
 	}
 	return nil
 }
 
-func isServiceAccount(v string) error {
+func validateServiceAccount(v string) error {
 	ns, sa, ok := strings.Cut(v, "/")
 	switch {
 	case strings.Contains(v, "*"):
@@ -297,26 +297,26 @@ func isServiceAccount(v string) error {
 }
 
 // isWildcard allows one wildcard, at either end.
-func isWildcard(v string) error {
+func validateWildcard(v string) error {
 	if n := strings.Count(v, "*"); n > 1 || n == 1 && !strings.HasPrefix(v, "*") && !strings.HasSuffix(v, "*") {
 		return fmt.Errorf("invalid value %q: only one * is allowed, at the start or the end", v)
 	}
 	return nil
 }
 
-func isTrustDomain(v string) error {
+func validateTrustDomain(v string) error {
 	if strings.Contains(v, "/") {
 		return fmt.Errorf("invalid trust domain %q: must not contain a slash", v)
 	}
-	return isWildcard(v)
+	return validateWildcard(v)
 }
 
 // pathCharacters may stand in a segment of a path template (RFC 3986, pchar).
-var pathCharacters = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
+var pathSegmentRegexp = regexp.MustCompile(`^[a-zA-Z0-9-._~%!$&'()+,;:@=]+$`)
 
 // isPath checks a path, which may be a template: braces only stand around * and **, as a whole segment.
-func (c *checker) isPath(v string) error {
-	strict := c.version.strictTemplates()
+func (c *validator) validatePath(v string) error {
+	strict := c.version.hasStrictTemplates()
 	path := v
 	if strict {
 		path = strings.Trim(v, "/")
@@ -331,16 +331,16 @@ func (c *checker) isPath(v string) error {
 			last = last || segment == "{**}"
 		case strings.ContainsAny(segment, "{}"):
 			return fmt.Errorf("invalid path %q: braces are only allowed as {*} or {**}, and must be a whole segment", v)
-		case !isTemplate(v):
-		case strict && !pathCharacters.MatchString(segment):
+		case !isPathTemplate(v):
+		case strict && !pathSegmentRegexp.MatchString(segment):
 			return fmt.Errorf("invalid path template %q: segment %q is empty or contains a reserved character such as *", v, segment)
 		case strings.Contains(segment, "*"):
 			return fmt.Errorf("invalid path %q: a bare * cannot be combined with {*} or {**}", v)
 		}
 	}
-	if isTemplate(v) {
+	if isPathTemplate(v) {
 		// The webhook takes items/{*} and //items/{*}, and istiod sends them; a waypoint's Envoy crashes on them.
-		if _, err := authz.ParseTemplate(envoyTemplate(v)); err != nil {
+		if _, err := authz.ParseTemplate(toEnvoyTemplate(v)); err != nil {
 			return fmt.Errorf("the API server accepts the path %q, but waypoints reject it: %w", v, err)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // problem is the text of an error without the prefix of its lines; "" for no error.
-func problem(err error, prefix string) string {
+func errorWithoutPrefix(err error, prefix string) string {
 	if err == nil {
 		return ""
 	}
@@ -54,25 +54,25 @@ func TestValidateRules(t *testing.T) {
 		{Newest, `when: [{key: "request.headers[name", values: [b]}]`, `when[0].key: invalid key "request.headers[name"` + brackets},
 		{Newest, `when: [{key: "request.headers.name]", values: [b]}]`, `when[0].key: invalid key "request.headers.name]"` + brackets},
 	} {
-		p := policyOf(t, "default", `rules: [{`+c.rule+`}]`)
-		if err := p.Validate(c.version); problem(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
+		p := parsePolicy(t, "default", `rules: [{`+c.rule+`}]`)
+		if err := p.Validate(c.version); errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
 			t.Errorf("%v: %s: %v, want %q", c.version, c.rule, err, c.want)
 		}
 	}
 }
 
 // Validate says of a policy what Compile says. Where it cannot be told what the policy is for, that alone is said.
-func TestValidateAndCompile(t *testing.T) {
-	null := policyOf(t, "default", forHelloworld)
+func TestValidateAgreesWithCompile(t *testing.T) {
+	null := parsePolicy(t, "default", helloworldTargetRefs)
 	null.Spec.Rules = append(null.Spec.Rules, nil)
 	for want, p := range map[string]Policy{
-		"":               policyOf(t, "default", forHelloworld+`, action: CUSTOM`), // without rules nobody is asked
+		"":               parsePolicy(t, "default", helloworldTargetRefs+`, action: CUSTOM`), // without rules nobody is asked
 		"rules[0]: null": null,
-		"targetRefs: only one of selector, targetRef and targetRefs may be set": policyOf(t, "default", forHelloworld+`, selector: {}, rules: [{to: [{}]}]`),
+		"targetRefs: only one of selector, targetRef and targetRefs may be set": parsePolicy(t, "default", helloworldTargetRefs+`, selector: {}, rules: [{to: [{}]}]`),
 	} {
-		_, err := Compile([]Policy{p}, helloworld)
+		_, err := Compile([]Policy{p}, helloworldTarget)
 		for _, err := range []error{err, p.Validate(Newest)} {
-			if problem(err, "AuthorizationPolicy default/p: ") != want {
+			if errorWithoutPrefix(err, "AuthorizationPolicy default/p: ") != want {
 				t.Errorf("%v, want %q", err, want)
 			}
 		}
@@ -80,26 +80,26 @@ func TestValidateAndCompile(t *testing.T) {
 }
 
 // Action CUSTOM is decided before anybody is authenticated: of a source it has the addresses alone.
-func TestSourcesOfCustom(t *testing.T) {
-	for field, taken := range map[string]bool{
+func TestCustomActionRejectsIdentityFields(t *testing.T) {
+	for field, accepted := range map[string]bool{
 		"principals": false, "notPrincipals": false, "requestPrincipals": false, "notRequestPrincipals": false, "namespaces": false, "notNamespaces": false,
 		"serviceAccounts": false, "notServiceAccounts": false, "trustDomains": false, "notTrustDomains": false,
 		"ipBlocks": true, "notIpBlocks": true, "remoteIpBlocks": true, "notRemoteIpBlocks": true,
 	} {
 		want := field + ": identity fields are not supported with action CUSTOM"
-		if taken {
+		if accepted {
 			want = ""
 		}
-		p := policyOf(t, "default", fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
-		if err := p.Validate(Newest); problem(err, "AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
+		p := parsePolicy(t, "default", fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
+		if err := p.Validate(Newest); errorWithoutPrefix(err, "AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
 			t.Errorf("%s: %v, want %q", field, err, want)
 		}
 	}
 }
 
 // An action is a number in a message, and may be one that nobody knows.
-func TestValidateKnowsTheActions(t *testing.T) {
-	p := policyOf(t, "default", "action: 9")
+func TestValidateRejectsUnknownAction(t *testing.T) {
+	p := parsePolicy(t, "default", "action: 9")
 	if err := p.Validate(Newest); err == nil || !strings.HasSuffix(err.Error(), ": action: invalid value 9: must be ALLOW, DENY, AUDIT or CUSTOM") {
 		t.Error(err)
 	}

@@ -24,8 +24,8 @@ const (
 
 // oldest is the first release with waypoints for services as they are today, latest the last one whose notes were read.
 const (
-	oldest = V124
-	latest = V132 + 1
+	oldestVersion      = V124
+	latestKnownVersion = V132 + 1
 )
 
 // ParseVersion reads a release such as "1.27.3", "v1.27" or "1.29.1-distroless"; "" is the newest. Without a patch level
@@ -52,10 +52,10 @@ func ParseVersion(s string) (Version, error) {
 		return 0, bad
 	}
 	v := Version(min(n[1], 255)<<8 | min(n[2], 255))
-	if v < oldest {
+	if v < oldestVersion {
 		return 0, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
 	}
-	if v > latest {
+	if v > latestKnownVersion {
 		return V132, nil
 	}
 	return v, nil
@@ -74,11 +74,11 @@ func TakenAs(s string) (known string, ok bool) {
 
 // String gives the release, such as 1.27.3.
 func (v Version) String() string {
-	v = v.resolve()
+	v = v.orNewest()
 	return fmt.Sprintf("1.%d.%d", v>>8, v&0xff)
 }
 
-func (v Version) resolve() Version {
+func (v Version) orNewest() Version {
 	if v == Newest {
 		return V132
 	}
@@ -87,8 +87,8 @@ func (v Version) resolve() Version {
 
 // since tells whether a change that came with 1.minor.patch is in. Fixes that went into older lines as well are listed
 // with each of them, the oldest first; a line after the last of them has it from the start.
-func (v Version) since(releases ...Version) bool {
-	v = v.resolve()
+func (v Version) hasChangeFrom(releases ...Version) bool {
+	v = v.orNewest()
 	for _, r := range releases {
 		if v>>8 == r>>8 {
 			return v >= r
@@ -97,64 +97,66 @@ func (v Version) since(releases ...Version) bool {
 	return v > releases[len(releases)-1]
 }
 
-func release(minor, patch Version) Version { return minor<<8 | patch }
+func newVersion(minor, patch Version) Version { return minor<<8 | patch }
 
 // serviceAccounts tells whether a policy may name service accounts.
-func (v Version) serviceAccounts() bool { return v.since(release(25, 0)) }
+func (v Version) supportsServiceAccounts() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
 // trustDomains tells whether a policy may name trust domains.
-func (v Version) trustDomains() bool { return v.since(release(30, 2)) }
+func (v Version) supportsTrustDomains() bool { return v.hasChangeFrom(newVersion(30, 2)) }
 
 // ownNamespaces tells whether a policy that names a Gateway has to be in the Gateway's namespace, and whether one in the
 // root namespace may name the class. Before, a service's chains had the policies of the service's namespace alone, and a
 // Gateway was looked for by its name, whatever its namespace.
-func (v Version) ownNamespaces() bool { return v.since(release(25, 0)) }
+func (v Version) scopesGatewayRefs() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
 // strictTemplates tells whether {**} has to come last in a path, and what stands between must be path characters.
-func (v Version) strictTemplates() bool { return v.since(release(25, 0)) }
+func (v Version) hasStrictTemplates() bool { return v.hasChangeFrom(newVersion(25, 0)) }
 
 // quotesAccounts and quotesAll tell whether the names of a policy are quoted when they become part of a regular
 // expression (CVE-2026-39350): first those of service accounts, then those of namespaces and principals.
-func (v Version) quotesAccounts() bool {
-	return v.since(release(27, 9), release(28, 6), release(29, 2))
+func (v Version) escapesServiceAccounts() bool {
+	return v.hasChangeFrom(newVersion(27, 9), newVersion(28, 6), newVersion(29, 2))
 }
 
 // The releases that quote, for people.
 const (
-	quotesAccountsSince = "1.27.9, 1.28.6, 1.29.2, 1.30"
-	quotesAllSince      = "1.28.7, 1.29.3, 1.30"
+	accountEscapingReleases = "1.27.9, 1.28.6, 1.29.2, 1.30"
+	nameEscapingReleases    = "1.28.7, 1.29.3, 1.30"
 )
 
-func (v Version) quotesAll() bool { return v.since(release(28, 7), release(29, 3)) }
+func (v Version) escapesAllNames() bool { return v.hasChangeFrom(newVersion(28, 7), newVersion(29, 3)) }
 
 // manyProviders tells whether the policies of action CUSTOM are grouped by their provider, whose name is in their keys.
-func (v Version) manyProviders() bool { return v.since(release(30, 0)) }
+func (v Version) groupsByProvider() bool { return v.hasChangeFrom(newVersion(30, 0)) }
 
 // spaceDelimitedClaims tells whether a RequestAuthentication may name claims that are lists with spaces between.
-func (v Version) spaceDelimitedClaims() bool { return v.since(release(28, 0)) }
+func (v Version) supportsSpaceDelimitedClaims() bool { return v.hasChangeFrom(newVersion(28, 0)) }
 
 // requiredTokens tells whether a RequestAuthentication may demand a token.
-func (v Version) requiredTokens() bool { return v.since(release(32, 0)) }
+func (v Version) supportsRequiredTokens() bool { return v.hasChangeFrom(newVersion(32, 0)) }
 
 // discardedKey tells whether the key set that stands in for one that istiod could not fetch has a private half which
 // nobody has. Before, its private half stood in istiod's source.
-func (v Version) discardedKey() bool {
-	return v.since(release(27, 8), release(28, 5), release(29, 1))
+func (v Version) hasSafePlaceholderKey() bool {
+	return v.hasChangeFrom(newVersion(27, 8), newVersion(28, 5), newVersion(29, 1))
 }
 
 // anyCaseMethods tells whether a method in another case, such as post, is the same method (GHSA-w44g-8m76-8gc5). HTTP/1.1 never
 // lets one through; HTTP/2 does.
-func (v Version) anyCaseMethods() bool {
-	return v.since(release(29, 9), release(30, 6), release(31, 2))
+func (v Version) ignoresMethodCase() bool {
+	return v.hasChangeFrom(newVersion(29, 9), newVersion(30, 6), newVersion(31, 2))
 }
 
 // anyCaseHosts tells whether conditions on request.headers[host] and [:authority] read a host as hosts does, without regard to
 // case (GHSA-7m6f-j3gp-2r53).
-func (v Version) anyCaseHosts() bool { return v.since(release(30, 8), release(31, 4)) }
+func (v Version) ignoresHostCase() bool { return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4)) }
 
 // peerAddress tells whether ipBlocks and source.ip are about the client of the tunnel (GHSA-9gqj-583v-mpqp). Before, an Envoy
 // waypoint compared them with an address of its own inside.
-func (v Version) peerAddress() bool { return v.since(release(30, 8), release(31, 4)) }
+func (v Version) matchesTunnelPeerIP() bool {
+	return v.hasChangeFrom(newVersion(30, 8), newVersion(31, 4))
+}
 
 // ztunnelDryRun tells whether istiod reads the dry-run annotation before it sends a policy to ztunnel.
-func (v Version) ztunnelDryRun() bool { return v.since(release(25, 2)) }
+func (v Version) withholdsZtunnelDryRuns() bool { return v.hasChangeFrom(newVersion(25, 2)) }

@@ -4,9 +4,9 @@ import "testing"
 
 func TestParseVersion(t *testing.T) {
 	for s, want := range map[string]Version{
-		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": release(27, 3), "1.29.1-distroless": release(29, 1),
-		"1.31.0-rc.0": release(31, 0), "1.32.0": V132, "1.32.1": release(32, 1), "1.32.9": V132, "1.40.2": V132,
-		"1.28.300": release(28, 255), "1.300": V132,
+		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": newVersion(27, 3), "1.29.1-distroless": newVersion(29, 1),
+		"1.31.0-rc.0": newVersion(31, 0), "1.32.0": V132, "1.32.1": newVersion(32, 1), "1.32.9": V132, "1.40.2": V132,
+		"1.28.300": newVersion(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
 			t.Errorf("%q: %v, %v, want %v", s, got, err, want)
@@ -17,7 +17,7 @@ func TestParseVersion(t *testing.T) {
 			t.Errorf("%q: %v, want an error", s, got)
 		}
 	}
-	if got := release(27, 3).String(); got != "1.27.3" {
+	if got := newVersion(27, 3).String(); got != "1.27.3" {
 		t.Error(got)
 	}
 	if Newest.String() != V132.String() {
@@ -38,30 +38,30 @@ func TestTakenAs(t *testing.T) {
 
 // What changed between releases, with the first release of each line that has it; "" for a line that never got it. The
 // lines are those of 1.24 to 1.31.
-func TestVersions(t *testing.T) {
+func TestBehaviorChangesByVersion(t *testing.T) {
 	for name, change := range map[string]struct {
 		has   func(Version) bool
 		since string
 	}{
-		"service accounts":       {Version.serviceAccounts, "- 0 0 0 0 0 0 0"},
-		"policies for a class":   {Version.ownNamespaces, "- 0 0 0 0 0 0 0"},
-		"templates checked":      {Version.strictTemplates, "- 0 0 0 0 0 0 0"},
-		"claims with spaces":     {Version.spaceDelimitedClaims, "- - - - 0 0 0 0"},
-		"required tokens":        {Version.requiredTokens, "- - - - - - - - 0"},
-		"accounts quoted":        {Version.quotesAccounts, "- - - 9 6 2 0 0"},
-		"names quoted":           {Version.quotesAll, "- - - - 7 3 0 0"},
-		"discarded key":          {Version.discardedKey, "- - - 8 5 1 0 0"},
-		"providers told apart":   {Version.manyProviders, "- - - - - - 0 0"},
-		"trust domains":          {Version.trustDomains, "- - - - - - 2 0"},
-		"dry run before ztunnel": {Version.ztunnelDryRun, "- 2 0 0 0 0 0 0"},
-		"methods in any case":    {Version.anyCaseMethods, "- - - - - 9 6 2"},
-		"hosts in any case":      {Version.anyCaseHosts, "- - - - - - 8 4"},
-		"the tunnel's client":    {Version.peerAddress, "- - - - - - 8 4"},
+		"service accounts":       {Version.supportsServiceAccounts, "- 0 0 0 0 0 0 0"},
+		"policies for a class":   {Version.scopesGatewayRefs, "- 0 0 0 0 0 0 0"},
+		"templates checked":      {Version.hasStrictTemplates, "- 0 0 0 0 0 0 0"},
+		"claims with spaces":     {Version.supportsSpaceDelimitedClaims, "- - - - 0 0 0 0"},
+		"required tokens":        {Version.supportsRequiredTokens, "- - - - - - - - 0"},
+		"accounts quoted":        {Version.escapesServiceAccounts, "- - - 9 6 2 0 0"},
+		"names quoted":           {Version.escapesAllNames, "- - - - 7 3 0 0"},
+		"discarded key":          {Version.hasSafePlaceholderKey, "- - - 8 5 1 0 0"},
+		"providers told apart":   {Version.groupsByProvider, "- - - - - - 0 0"},
+		"trust domains":          {Version.supportsTrustDomains, "- - - - - - 2 0"},
+		"dry run before ztunnel": {Version.withholdsZtunnelDryRuns, "- 2 0 0 0 0 0 0"},
+		"methods in any case":    {Version.ignoresMethodCase, "- - - - - 9 6 2"},
+		"hosts in any case":      {Version.ignoresHostCase, "- - - - - - 8 4"},
+		"the tunnel's client":    {Version.matchesTunnelPeerIP, "- - - - - - 8 4"},
 	} {
 		for i := range 8 {
 			first := change.since[2*i]
 			for patch := range Version(12) {
-				v := release(Version(24+i), patch)
+				v := newVersion(Version(24+i), patch)
 				if want := first != '-' && patch >= Version(first-'0'); change.has(v) != want {
 					t.Errorf("%s: %s: %v, want %v", name, v, !want, want)
 				}

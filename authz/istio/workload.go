@@ -22,7 +22,7 @@ func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 	if SelectsNobody(s) && w.Mode == Ambient {
 		return false
 	}
-	return subset(s.GetMatchLabels(), w.Labels)
+	return matchesLabels(s.GetMatchLabels(), w.Labels)
 }
 
 // SelectsNobody tells whether a selector is for no workload in ambient mode, whatever its labels: one that does not even have a list of labels. A copy by
@@ -30,10 +30,10 @@ func (w *Workload) IsSelectedBy(s *typev1beta1.WorkloadSelector) bool {
 func SelectsNobody(s *typev1beta1.WorkloadSelector) bool { return s != nil && s.MatchLabels == nil }
 
 // atZtunnel tells whether the rules are those that a ztunnel enforces.
-func (t *Target) atZtunnel() bool { return t.Workload != nil && t.Workload.Mode == Ambient }
+func (t *Target) isZtunnel() bool { return t.Workload != nil && t.Workload.Mode == Ambient }
 
 // excludesFromWorkload is excludes for the proxy of a workload.
-func (t *Target) excludesFromWorkload(namespace string, p attachable) string {
+func (t *Target) workloadExclusionReason(namespace string, p attachablePolicy) string {
 	switch {
 	case len(targetRefs(p)) > 0:
 		return "has targetRefs, so only waypoints and gateways enforce it"
@@ -46,45 +46,45 @@ func (t *Target) excludesFromWorkload(namespace string, p attachable) string {
 }
 
 // notSent tells why istiod keeps a policy from a ztunnel; "" where it does not.
-func (t *Target) notSent(p *Policy) string {
-	if !t.atZtunnel() {
+func (t *Target) ztunnelExclusionReason(p *Policy) string {
+	if !t.isZtunnel() {
 		return ""
 	}
 	if action := p.Spec.GetAction(); action == customAction || action == auditAction {
 		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
-	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.ztunnelDryRun() { // anything else counts as false
+	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.withholdsZtunnelDryRuns() { // anything else counts as false
 		return "is a dry run, which istiod does not send to ztunnel"
 	}
 	return ""
 }
 
 // sentToZtunnel is what a ztunnel makes of a rule: nil for one that matches nothing there. Why names what is not seen there.
-func sentToZtunnel(r *securityv1beta1.Rule, allow bool) (left *securityv1beta1.Rule, why string) {
-	e := atZtunnel(r, allow)
-	if lost := slices.Concat(e.http, e.dropped); len(lost) > 0 {
-		why = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule is enforced without that condition"
-		if e.never {
-			why = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
+func reduceRuleForZtunnel(r *securityv1beta1.Rule, allow bool) (reduced *securityv1beta1.Rule, reason string) {
+	e := effectAtZtunnel(r, allow)
+	if lost := slices.Concat(e.httpFields, e.droppedFields); len(lost) > 0 {
+		reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule is enforced without that condition"
+		if e.neverMatches {
+			reason = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
 		}
 	}
-	if e.never || r == nil {
-		return nil, why
+	if e.neverMatches || r == nil {
+		return nil, reason
 	}
-	left = &securityv1beta1.Rule{When: r.GetWhen()}
+	reduced = &securityv1beta1.Rule{When: r.GetWhen()}
 	for _, to := range r.GetTo() {
 		if o := to.GetOperation(); len(o.GetPorts())+len(o.GetNotPorts()) > 0 { // one without anything left matches nothing
-			left.To = append(left.To, &securityv1beta1.Rule_To{Operation: &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}})
+			reduced.To = append(reduced.To, &securityv1beta1.Rule_To{Operation: &securityv1beta1.Operation{Ports: o.GetPorts(), NotPorts: o.GetNotPorts()}})
 		}
 	}
 	for _, from := range r.GetFrom() {
-		if len(set("", clientLists(from.GetSource()))) == 0 {
+		if len(nonEmptyFields("", l4SourceLists(from.GetSource()))) == 0 {
 			continue
 		}
 		s := proto.CloneOf(from.GetSource())
 		s.RequestPrincipals, s.NotRequestPrincipals, s.RemoteIpBlocks, s.NotRemoteIpBlocks = nil, nil, nil, nil
 		s.TrustDomains, s.NotTrustDomains = nil, nil
-		left.From = append(left.From, &securityv1beta1.Rule_From{Source: s})
+		reduced.From = append(reduced.From, &securityv1beta1.Rule_From{Source: s})
 	}
-	return left, why
+	return reduced, reason
 }

@@ -14,21 +14,21 @@ import (
 // alternative of every clause, and one in which nothing is left matches nothing.
 
 // effect is what becomes of a rule at a ztunnel.
-type effect struct {
+type ztunnelEffect struct {
 	// http are the attributes that need HTTP. An ALLOW rule with any is left out by istiod.
-	http []string
+	httpFields []string
 	// dropped are the attributes that istiod leaves out without a word.
-	dropped []string
+	droppedFields []string
 	// never tells that what is left of the rule matches nothing.
-	never bool
+	neverMatches bool
 }
 
-func atZtunnel(r *securityv1beta1.Rule, allow bool) effect {
-	var e effect
+func effectAtZtunnel(r *securityv1beta1.Rule, allow bool) ztunnelEffect {
+	var e ztunnelEffect
 	tos, froms := 0, 0
 	for i, to := range r.GetTo() {
 		o := to.GetOperation()
-		e.http = append(e.http, set(fmt.Sprintf("to[%d].operation.", i), operationLists(o))...)
+		e.httpFields = append(e.httpFields, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(o))...)
 		if len(o.GetPorts())+len(o.GetNotPorts()) > 0 {
 			tos++
 		}
@@ -36,33 +36,33 @@ func atZtunnel(r *securityv1beta1.Rule, allow bool) effect {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
 		path := fmt.Sprintf("from[%d].source.", i)
-		e.http = append(e.http, set(path, append(tokenLists(s), list{"remoteIpBlocks", s.GetRemoteIpBlocks()}, list{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
-		e.dropped = append(e.dropped, set(path, []list{{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()}})...)
-		if len(set("", clientLists(s))) > 0 {
+		e.httpFields = append(e.httpFields, nonEmptyFields(path, append(jwtSourceLists(s), namedList{"remoteIpBlocks", s.GetRemoteIpBlocks()}, namedList{"notRemoteIpBlocks", s.GetNotRemoteIpBlocks()}))...)
+		e.droppedFields = append(e.droppedFields, nonEmptyFields(path, []namedList{{"trustDomains", s.GetTrustDomains()}, {"notTrustDomains", s.GetNotTrustDomains()}})...)
+		if len(nonEmptyFields("", l4SourceLists(s))) > 0 {
 			froms++
 		}
 	}
-	e.never = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
+	e.neverMatches = len(r.GetTo()) > 0 && tos == 0 || len(r.GetFrom()) > 0 && froms == 0
 	for i, w := range r.GetWhen() {
 		switch w.GetKey() {
 		case "source.ip", "source.namespace", "source.principal", "destination.ip", "destination.port":
 		default:
-			e.http = append(e.http, fmt.Sprintf("when[%d]", i))
-			e.never = true
+			e.httpFields = append(e.httpFields, fmt.Sprintf("when[%d]", i))
+			e.neverMatches = true
 		}
 	}
-	e.never = e.never || allow && len(e.http) > 0
+	e.neverMatches = e.neverMatches || allow && len(e.httpFields) > 0
 	return e
 }
 
 // list is a list of a policy with its name.
-type list struct {
+type namedList struct {
 	name   string
 	values []string
 }
 
 // set names the lists that have values.
-func set(path string, lists []list) (out []string) {
+func nonEmptyFields(path string, lists []namedList) (out []string) {
 	for _, l := range lists {
 		if len(l.values) > 0 {
 			out = append(out, path+l.name)
@@ -72,21 +72,21 @@ func set(path string, lists []list) (out []string) {
 }
 
 // operationLists are what needs HTTP in an operation.
-func operationLists(o *securityv1beta1.Operation) []list {
-	return []list{
+func httpOperationLists(o *securityv1beta1.Operation) []namedList {
+	return []namedList{
 		{"hosts", o.GetHosts()}, {"notHosts", o.GetNotHosts()}, {"methods", o.GetMethods()}, {"notMethods", o.GetNotMethods()},
 		{"paths", o.GetPaths()}, {"notPaths", o.GetNotPaths()},
 	}
 }
 
 // tokenLists are what needs HTTP in a source.
-func tokenLists(s *securityv1beta1.Source) []list {
-	return []list{{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()}}
+func jwtSourceLists(s *securityv1beta1.Source) []namedList {
+	return []namedList{{"requestPrincipals", s.GetRequestPrincipals()}, {"notRequestPrincipals", s.GetNotRequestPrincipals()}}
 }
 
 // clientLists are what a ztunnel looks at in a source: who the client of the connection is.
-func clientLists(s *securityv1beta1.Source) []list {
-	return []list{
+func l4SourceLists(s *securityv1beta1.Source) []namedList {
+	return []namedList{
 		{"principals", s.GetPrincipals()}, {"notPrincipals", s.GetNotPrincipals()}, {"namespaces", s.GetNamespaces()}, {"notNamespaces", s.GetNotNamespaces()},
 		{"serviceAccounts", s.GetServiceAccounts()}, {"notServiceAccounts", s.GetNotServiceAccounts()}, {"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()},
 	}
@@ -95,10 +95,10 @@ func clientLists(s *securityv1beta1.Source) []list {
 // httpFields names the attributes of a rule that need HTTP, at a waypoint.
 func httpFields(r *securityv1beta1.Rule) (out []string) {
 	for i, to := range r.GetTo() {
-		out = append(out, set(fmt.Sprintf("to[%d].operation.", i), operationLists(to.GetOperation()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("to[%d].operation.", i), httpOperationLists(to.GetOperation()))...)
 	}
 	for i, from := range r.GetFrom() {
-		out = append(out, set(fmt.Sprintf("from[%d].source.", i), tokenLists(from.GetSource()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), jwtSourceLists(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if strings.HasPrefix(w.GetKey(), "request.") {
@@ -111,7 +111,7 @@ func httpFields(r *securityv1beta1.Rule) (out []string) {
 // clientFields names the attributes of a rule that say who the client is.
 func clientFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
-		out = append(out, set(fmt.Sprintf("from[%d].source.", i), clientLists(from.GetSource()))...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), l4SourceLists(from.GetSource()))...)
 	}
 	for i, w := range r.GetWhen() {
 		if slices.Contains([]string{"source.ip", "source.namespace", "source.principal"}, w.GetKey()) {
@@ -125,7 +125,7 @@ func clientFields(r *securityv1beta1.Rule) (out []string) {
 func ipFields(r *securityv1beta1.Rule) (out []string) {
 	for i, from := range r.GetFrom() {
 		s := from.GetSource()
-		out = append(out, set(fmt.Sprintf("from[%d].source.", i), []list{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
+		out = append(out, nonEmptyFields(fmt.Sprintf("from[%d].source.", i), []namedList{{"ipBlocks", s.GetIpBlocks()}, {"notIpBlocks", s.GetNotIpBlocks()}})...)
 	}
 	for i, w := range r.GetWhen() {
 		if w.GetKey() == "source.ip" {
@@ -136,7 +136,7 @@ func ipFields(r *securityv1beta1.Rule) (out []string) {
 }
 
 // reaches tells whether a rule may match on one of the ports.
-func reaches(r *securityv1beta1.Rule, ports []uint16) bool {
+func mayMatchPorts(r *securityv1beta1.Rule, ports []uint16) bool {
 	if len(r.GetTo()) == 0 {
 		return true
 	}
@@ -151,9 +151,9 @@ func reaches(r *securityv1beta1.Rule, ports []uint16) bool {
 
 // mayBe tells whether a ztunnel may find that a gateway is the client that a rule is about. Of addresses, which are not
 // known, it is assumed that an ALLOW rule has the right ones and a DENY rule has not.
-func mayBe(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
+func mayMatchGateway(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bool {
 	ns, sa := g.identity()
-	who := client{ns, sa, namespace, allow}
+	client := ztunnelClient{ns, sa, namespace, allow}
 	for _, w := range r.GetWhen() {
 		s := &securityv1beta1.Source{}
 		switch w.GetKey() {
@@ -166,32 +166,32 @@ func mayBe(r *securityv1beta1.Rule, namespace string, g *Gateway, allow bool) bo
 		default:
 			continue
 		}
-		if !who.is(s) {
+		if !client.matchesSource(s) {
 			return false
 		}
 	}
 	return len(r.GetFrom()) == 0 || slices.ContainsFunc(r.GetFrom(), func(f *securityv1beta1.Rule_From) bool {
-		return len(set("", clientLists(f.GetSource()))) > 0 && who.is(f.GetSource())
+		return len(nonEmptyFields("", l4SourceLists(f.GetSource()))) > 0 && client.matchesSource(f.GetSource())
 	})
 }
 
 // client is who a ztunnel sees.
-type client struct {
+type ztunnelClient struct {
 	namespace, account string
 	policyNamespace    string // of a service account without one
 	addressMatches     bool
 }
 
-func (c client) is(s *securityv1beta1.Source) bool {
+func (c ztunnelClient) matchesSource(s *securityv1beta1.Source) bool {
 	address := func(string) bool { return c.addressMatches }
-	inNamespace := func(v string) bool { return matches(v, c.namespace) }
+	inNamespace := func(v string) bool { return matchesWildcard(v, c.namespace) }
 	for _, f := range []struct {
 		values, not []string
 		match       func(string) bool
 	}{
-		{s.GetPrincipals(), s.GetNotPrincipals(), c.principal},
+		{s.GetPrincipals(), s.GetNotPrincipals(), c.matchesPrincipal},
 		{s.GetNamespaces(), s.GetNotNamespaces(), inNamespace},
-		{s.GetServiceAccounts(), s.GetNotServiceAccounts(), c.serviceAccount},
+		{s.GetServiceAccounts(), s.GetNotServiceAccounts(), c.matchesServiceAccount},
 		{s.GetIpBlocks(), nil, address},
 	} {
 		if len(f.values) > 0 && !slices.ContainsFunc(f.values, f.match) || slices.ContainsFunc(f.not, f.match) {
@@ -202,15 +202,15 @@ func (c client) is(s *securityv1beta1.Source) bool {
 }
 
 // principal compares without regard to the trust domain: which one it is is not known here, and there may be aliases.
-func (c client) principal(v string) bool {
+func (c ztunnelClient) matchesPrincipal(v string) bool {
 	td, _, _ := strings.Cut(v, "/")
 	if td == "" || strings.Contains(td, "*") {
 		td = defaultTrustDomain
 	}
-	return matches(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.account))
+	return matchesWildcard(v, fmt.Sprintf("%s/ns/%s/sa/%s", td, c.namespace, c.account))
 }
 
-func (c client) serviceAccount(v string) bool {
+func (c ztunnelClient) matchesServiceAccount(v string) bool {
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
 		ns, sa = c.policyNamespace, v
@@ -219,7 +219,7 @@ func (c client) serviceAccount(v string) bool {
 }
 
 // matches compares as a ztunnel does: a wildcard stands at one end.
-func matches(pattern, s string) bool {
+func matchesWildcard(pattern, s string) bool {
 	if x, ok := strings.CutPrefix(pattern, "*"); ok {
 		return strings.HasSuffix(s, x)
 	}
@@ -230,37 +230,37 @@ func matches(pattern, s string) bool {
 }
 
 // everywhere warns of what is a mistake whoever enforces the policy.
-func (e *enquiry) everywhere() {
-	atWaypoint := slices.ContainsFunc(e.out.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
+func (e *enforcementQuery) checkRuleValues() {
+	atWaypoint := slices.ContainsFunc(e.result.By, func(b EnforcedBy) bool { return b.Enforcer == ByWaypoint })
 	for i, r := range e.policy.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d].", i)
 		for j, from := range r.GetFrom() {
 			s := from.GetSource()
-			e.spiffe(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
-			e.spiffe(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
+			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.principals", path, j), s.GetPrincipals())
+			e.checkPrincipalFormat(fmt.Sprintf("%sfrom[%d].source.notPrincipals", path, j), s.GetNotPrincipals())
 		}
 		for j, w := range r.GetWhen() {
 			if w.GetKey() == "source.principal" {
-				e.spiffe(fmt.Sprintf("%swhen[%d]", path, j), slices.Concat(w.GetValues(), w.GetNotValues()))
+				e.checkPrincipalFormat(fmt.Sprintf("%swhen[%d]", path, j), slices.Concat(w.GetValues(), w.GetNotValues()))
 			}
 		}
 		if fields := ipFields(r); atWaypoint && len(fields) > 0 {
 			id := trapIPDeny
-			if e.allows() {
+			if e.isAllow() {
 				id = trapIPAllow
 			}
-			e.trap(id, path+fields[0], joinNames(fields))
+			e.addTrap(id, path+fields[0], joinNames(fields))
 		}
 	}
 }
 
 // spiffe warns of identities that are written as a certificate has them.
-func (e *enquiry) spiffe(field string, principals []string) {
+func (e *enforcementQuery) checkPrincipalFormat(field string, principals []string) {
 	for _, p := range principals {
-		if rest, ok := strings.CutPrefix(p, spiffe); ok {
-			e.trap(trapSpiffe, field, p, rest)
+		if rest, ok := strings.CutPrefix(p, spiffePrefix); ok {
+			e.addTrap(trapSPIFFEPrefix, field, p, rest)
 		} else if _, err := netip.ParseAddr(p); err == nil {
-			e.trap(trapAddressAsPrincipal, field, p)
+			e.addTrap(trapAddressAsPrincipal, field, p)
 		}
 	}
 }

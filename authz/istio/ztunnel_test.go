@@ -10,7 +10,7 @@ import (
 
 // A ztunnel behind a waypoint sees the waypoint as the client. Which rules of a policy in namespace shop may be about it, if it runs there as service account
 // waypoint: of addresses, which are not known, an ALLOW rule is taken to have the right ones, and a DENY rule not.
-func TestRulesAboutTheWaypoint(t *testing.T) {
+func TestMayMatchGateway(t *testing.T) {
 	waypoint := &Gateway{Namespace: "shop", Name: "waypoint"}
 	for _, c := range []struct {
 		rule        string
@@ -54,7 +54,7 @@ func TestRulesAboutTheWaypoint(t *testing.T) {
 		if err := protojson.Unmarshal(text, rule); err != nil {
 			t.Fatal(err)
 		}
-		if allow, deny := mayBe(rule, "shop", waypoint, true), mayBe(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
+		if allow, deny := mayMatchGateway(rule, "shop", waypoint, true), mayMatchGateway(rule, "shop", waypoint, false); allow != c.allow || deny != c.deny {
 			t.Errorf("%s: in an ALLOW %t, in a DENY %t", c.rule, allow, deny)
 		}
 	}

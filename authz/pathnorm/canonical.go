@@ -4,49 +4,49 @@ import "slices"
 
 // What becomes of a byte of a path. The classes are those of the URL library that Envoy uses (the WHATWG URL standard's path
 // state, with unreserved characters decoded).
-type class uint8
+type byteClass uint8
 
 const (
-	pass    class = iota // kept; if it was escaped it stays escaped
-	encode               // written as %XX; if it was escaped it stays escaped
-	decode               // unreserved: kept, and an escaped one is decoded
-	special              // "." and the slashes
-	invalid              // NUL: the path is refused, escaped or not
+	classKeep    byteClass = iota // kept; if it was escaped it stays escaped
+	classEncode                   // written as %XX; if it was escaped it stays escaped
+	classDecode                   // unreserved: kept, and an escaped one is decoded
+	classDot                      // "." and the slashes
+	classInvalid                  // NUL: the path is refused, escaped or not
 )
 
-var classes = func() (t [256]class) {
+var byteClasses = func() (t [256]byteClass) {
 	for c := range t {
 		if c < 0x21 || c > 0x7e {
-			t[c] = encode
+			t[c] = classEncode
 		}
 	}
 	for _, c := range []byte("\"#<>?\\^`{|}%") {
-		t[c] = encode
+		t[c] = classEncode
 	}
 	for c := '0'; c <= '9'; c++ {
-		t[c] = decode
+		t[c] = classDecode
 	}
 	for c := 'a'; c <= 'z'; c++ {
-		t[c], t[c-'a'+'A'] = decode, decode
+		t[c], t[c-'a'+'A'] = classDecode, classDecode
 	}
 	for _, c := range []byte("-_~") {
-		t[c] = decode
+		t[c] = classDecode
 	}
-	t['.'] = special
-	t[0] = invalid
+	t['.'] = classDot
+	t[0] = classInvalid
 	return t
 }()
 
 // isNormal is a quick check that canonicalize would change nothing: true only if it is certain.
-func isNormal(path string) bool {
+func isCanonical(path string) bool {
 	if path[0] != '/' {
 		return false
 	}
 	for i := 0; i < len(path); i++ {
-		switch classes[path[i]] {
-		case encode, invalid: // "%" is among them
+		switch byteClasses[path[i]] {
+		case classEncode, classInvalid: // "%" is among them
 			return false
-		case special:
+		case classDot:
 			if path[i-1] == '/' { // may be a dot segment; a name that only begins with a dot takes the slow way too
 				return false
 			}
@@ -76,13 +76,13 @@ func canonicalize(path string) (string, bool) {
 			one := dotLen(rest)
 			two := dotLen(rest[one:])
 			switch {
-			case ends(rest[one:]): // "." at the end or before a slash: gone, with its slash
+			case atSegmentEnd(rest[one:]): // "." at the end or before a slash: gone, with its slash
 				i += one
 				if i < len(path) {
 					i++
 				}
-			case two > 0 && ends(rest[one+two:]): // "..": so is the segment before it
-				if out = out[:parent(out)]; stray >= len(out) {
+			case two > 0 && atSegmentEnd(rest[one+two:]): // "..": so is the segment before it
+				if out = out[:parentPathLen(out)]; stray >= len(out) {
 					stray = -1
 				}
 				i += one + two
@@ -104,18 +104,18 @@ func canonicalize(path string) (string, bool) {
 				stray = len(out)
 				out = append(out, '%')
 				i++
-			case classes[v] == decode || classes[v] == special:
+			case byteClasses[v] == classDecode || byteClasses[v] == classDot:
 				out = append(out, v)
 				i += 3
-				out = separate(out, stray, path[i:])
+				out = escapeStrayPercent(out, stray, path[i:])
 			default:
-				ok = ok && classes[v] != invalid
+				ok = ok && byteClasses[v] != classInvalid
 				out = append(out, path[i:i+3]...)
 				i += 3
 			}
 
-		case classes[c] == encode || classes[c] == invalid:
-			ok = ok && classes[c] != invalid
+		case byteClasses[c] == classEncode || byteClasses[c] == classInvalid:
+			ok = ok && byteClasses[c] != classInvalid
 			const hex = "0123456789ABCDEF"
 			out = append(out, '%', hex[c>>4], hex[c&15])
 			i++
@@ -130,7 +130,7 @@ func canonicalize(path string) (string, bool) {
 
 // separate keeps a stray "%" from becoming the beginning of an escape by what was decoded behind it: of "%%34e" it makes
 // "%254e", not "%4e". rest is the input that follows.
-func separate(out []byte, stray int, rest string) []byte {
+func escapeStrayPercent(out []byte, stray int, rest string) []byte {
 	if stray < 0 || stray < len(out)-3 {
 		return out
 	}
@@ -158,10 +158,10 @@ func dotLen(s string) int {
 	return 0
 }
 
-func ends(s string) bool { return s == "" || s[0] == '/' || s[0] == '\\' }
+func atSegmentEnd(s string) bool { return s == "" || s[0] == '/' || s[0] == '\\' }
 
 // parent is the length of out without its last segment; out ends with a slash, and the root has no parent but itself.
-func parent(out []byte) int {
+func parentPathLen(out []byte) int {
 	i := len(out) - 1
 	for i > 0 && out[i-1] != '/' {
 		i--

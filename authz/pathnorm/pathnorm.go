@@ -58,7 +58,7 @@ func Normalize(target string, o Options) (result string, unescaped, ok bool) {
 			path, changed = p, true
 		}
 	}
-	if o.Normalize && !isNormal(path) {
+	if o.Normalize && !isCanonical(path) {
 		p, valid := canonicalize(path)
 		if !valid {
 			return target, unescaped, false

@@ -81,11 +81,11 @@ func TestNormalize(t *testing.T) {
 	}
 }
 
-func TestEscapedBytes(t *testing.T) {
+func TestOnlyUnreservedBytesAreDecoded(t *testing.T) {
 	for c := 1; c < 256; c++ {
 		in := fmt.Sprintf("/x%%%02Xy", c)
 		want := in
-		if classes[c] == decode || classes[c] == special {
+		if byteClasses[c] == classDecode || byteClasses[c] == classDot {
 			want = "/x" + string(rune(c)) + "y"
 		}
 		if got, _, ok := Normalize(in, Base); !ok || got != want {
@@ -109,7 +109,7 @@ func FuzzNormalizeTwice(f *testing.F) {
 	})
 }
 
-func TestNothingToDoAllocatesNothing(t *testing.T) {
+func TestNormalizedPathDoesNotAllocate(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() {
 		if p, _, _ := Normalize("/api/v1/things?id=1", DecodeAndMergeSlashes); p == "" {
 			t.Fatal("lost")

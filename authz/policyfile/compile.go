@@ -17,7 +17,7 @@ import (
 func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
-		return nil, plain(err)
+		return nil, stripErrorTypes(err)
 	}
 	if len(set.Chains) > 0 {
 		return nil, errors.New("the files contain Envoy configuration instead of AuthorizationPolicy resources: " +
@@ -26,11 +26,11 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	if len(set.Policies) == 0 {
 		return nil, errors.New("no AuthorizationPolicy found in the files")
 	}
-	target, err := o.target(set)
+	target, err := o.serviceTarget(set)
 	if err != nil {
 		return nil, err
 	}
-	pods, err := o.pods(set, target)
+	pods, err := o.sidecarTarget(set, target)
 	if err != nil {
 		return nil, err
 	}
@@ -38,14 +38,14 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	for _, t := range []istio.Target{target.Target, pods} {
 		rules, err := istio.Compile(set.IstioPolicies(), t)
 		if err != nil {
-			return nil, plain(set.Locate(err))
+			return nil, stripErrorTypes(set.LocateErrors(err))
 		}
 		for _, n := range rules.Notes {
-			o.log().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name), slog.String("note", n.Text))
+			o.logger().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name), slog.String("note", n.Text))
 		}
 		part, err := rules.Chain()
 		if err != nil {
-			return nil, plain(err)
+			return nil, stripErrorTypes(err)
 		}
 		chain = append(chain, part...)
 	}
@@ -53,26 +53,26 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 		return nil, fmt.Errorf("none of the %d policies applies to %s", len(set.Policies), manifest.ObjectName(target.Object))
 	}
 	chain.UsePeerIdentity()
-	o.tell(set)
+	o.logUnenforcedSettings(set)
 	return chain, nil
 }
 
 // tell says what of the files the program has to do itself.
-func (o *Options) tell(set *manifest.Set) {
+func (o *Options) logUnenforcedSettings(set *manifest.Set) {
 	if n := len(set.Authentications); n > 0 {
-		o.log().Info("RequestAuthentication resources are not enforced; verify tokens in your application and pass "+
+		o.logger().Info("RequestAuthentication resources are not enforced; verify tokens in your application and pass "+
 			"their claims with Options.Claims", slog.Int("objects", n))
 	}
 	if mode := set.PathNormalization(); mode != "BASE" {
-		o.log().Info("MeshConfig sets pathNormalization; set the same mode in the middleware's Options.Paths", slog.String("mode", mode))
+		o.logger().Info("MeshConfig sets pathNormalization; set the same mode in the middleware's Options.Paths", slog.String("mode", mode))
 	}
 }
 
 // target finds the Service that the program stands for.
-func (o *Options) target(set *manifest.Set) (manifest.Target, error) {
-	choice := manifest.Choice{For: o.For}
-	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool { return len(manifest.Refs(&p.Policy)) > 0 }) {
-		namespace, err := onlyNamespace(set)
+func (o *Options) serviceTarget(set *manifest.Set) (manifest.Target, error) {
+	choice := manifest.TargetOptions{For: o.For}
+	if choice.For == "" && !slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool { return len(manifest.TargetRefs(&p.Policy)) > 0 }) {
+		namespace, err := inferNamespace(set)
 		if err != nil {
 			return manifest.Target{}, err
 		}
@@ -86,7 +86,7 @@ func (o *Options) target(set *manifest.Set) (manifest.Target, error) {
 }
 
 // onlyNamespace is that of the policies, apart from those of the whole mesh.
-func onlyNamespace(set *manifest.Set) (string, error) {
+func inferNamespace(set *manifest.Set) (string, error) {
 	found := map[string]bool{}
 	for i := range set.Policies {
 		if namespace := set.Policies[i].Namespace; namespace != set.RootNamespace() {
@@ -105,7 +105,7 @@ func onlyNamespace(set *manifest.Set) (string, error) {
 }
 
 // pods is the target of the sidecar that the program would have.
-func (o *Options) pods(set *manifest.Set, target manifest.Target) (istio.Target, error) {
+func (o *Options) sidecarTarget(set *manifest.Set, target manifest.Target) (istio.Target, error) {
 	t := target.Target
 	t.Gateway, t.Objects = istio.Object{}, nil
 	t.Workload = &istio.Workload{Namespace: target.Object.Namespace, Name: target.Object.Name, Labels: o.Labels, Mode: istio.HasSidecar}
@@ -120,7 +120,7 @@ func (o *Options) pods(set *manifest.Set, target manifest.Target) (istio.Target,
 		}
 		if o.For != "" {
 			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s has a selector: set Options.Labels to the labels of "+
-				"this application's pods", p.At("spec.selector"), p.Namespace, p.Name)
+				"this application's pods", p.PlaceOf("spec.selector"), p.Namespace, p.Name)
 		}
 		if t.Workload.Labels == nil {
 			t.Workload.Labels = labels
@@ -128,18 +128,18 @@ func (o *Options) pods(set *manifest.Set, target manifest.Target) (istio.Target,
 		if !maps.Equal(t.Workload.Labels, labels) {
 			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s selects different pods than an earlier policy: set "+
 				"Options.Labels to the labels of this application's pods",
-				p.At("spec.selector"), p.Namespace, p.Name)
+				p.PlaceOf("spec.selector"), p.Namespace, p.Name)
 		}
 	}
 	return t, nil
 }
 
 // plain keeps the text of errors, and not their types, which are not stable.
-func plain(err error) error {
-	if many, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // the outermost list
+func stripErrorTypes(err error) error {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok { //nolint:errorlint // the outermost list
 		var out []error
-		for _, one := range many.Unwrap() {
-			out = append(out, errors.New(one.Error()))
+		for _, inner := range joined.Unwrap() {
+			out = append(out, errors.New(inner.Error()))
 		}
 		return errors.Join(out...)
 	}

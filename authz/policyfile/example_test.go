@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
-const getOnly = `
+const allowGetPolicy = `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
@@ -29,7 +29,7 @@ func ExampleLoad() {
 		return
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	if err := os.WriteFile(filepath.Join(dir, "cart.yaml"), []byte(getOnly), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "cart.yaml"), []byte(allowGetPolicy), 0o600); err != nil {
 		fmt.Println(err)
 		return
 	}
@@ -47,7 +47,7 @@ func ExampleLoad() {
 
 // A string of policies. Verdicts print.
 func ExampleParse() {
-	chain, err := policyfile.Parse(getOnly)
+	chain, err := policyfile.Parse(allowGetPolicy)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -76,7 +76,7 @@ func ExampleOptions_Watch() {
 			fmt.Println(err)
 		}
 	}
-	save(getOnly)
+	save(allowGetPolicy)
 	changed := make(chan error)
 	watcher, err := policyfile.Options{
 		Every: 10 * time.Millisecond, Log: slog.New(slog.DiscardHandler),
@@ -90,11 +90,11 @@ func ExampleOptions_Watch() {
 	post := &authz.Request{HTTP: true, Method: "POST", Path: "/cart"}
 	fmt.Println("POST:", watcher.Current().Decide(post).Allowed)
 
-	save(getOnly + "        methodes: [POST]\n")
+	save(allowGetPolicy + "        methodes: [POST]\n")
 	fmt.Println("a mistake:", <-changed != nil)
 	fmt.Println("POST:", watcher.Current().Decide(post).Allowed)
 
-	save("# everybody may do everything\n" + getOnly + "  - {}\n")
+	save("# everybody may do everything\n" + allowGetPolicy + "  - {}\n")
 	fmt.Println("a mistake:", <-changed != nil)
 	fmt.Println("POST:", watcher.Current().Decide(post).Allowed)
 	// Output:

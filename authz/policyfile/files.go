@@ -17,27 +17,27 @@ import (
 
 // Bounds of what is read, so that a wrong path ends with an error and not with the program's memory. Twenty thousand policies have some 10 MB.
 const (
-	maxBytes = 256 << 20
-	maxDepth = 32 // of folders
+	maxTotalBytes = 256 << 20
+	maxDirDepth   = 32 // of folders
 )
 
 // files are what was found under the paths at one time.
-type files struct {
+type fileSnapshot struct {
 	sources []manifest.Source
-	sum     [sha256.Size]byte // of names and contents, and of err
+	digest  [sha256.Size]byte // of names and contents, and of err
 	err     error             // what could not be read
 }
 
 // read reads all files, which are decided about as they are then.
-func (o *Options) read(paths []string) files {
-	r := fileReader{system: o.FS, seen: map[string]bool{}}
+func (o *Options) readSnapshot(paths []string) fileSnapshot {
+	r := fileReader{fsys: o.FS, visitedDirs: map[string]bool{}}
 	if len(paths) == 0 {
 		r.errs = append(r.errs, errors.New("no input: specify at least one file or directory"))
 	}
 	for _, p := range paths {
-		r.path(p)
+		r.addPath(p)
 	}
-	out := files{sources: r.sources, err: errors.Join(r.errs...)}
+	out := fileSnapshot{sources: r.sources, err: errors.Join(r.errs...)}
 	h := sha256.New()
 	for _, s := range r.sources {
 		fmt.Fprintf(h, "%q %d\n", s.Name, len(s.Data))
@@ -46,48 +46,48 @@ func (o *Options) read(paths []string) files {
 	if out.err != nil {
 		fmt.Fprintf(h, "%v", out.err)
 	}
-	h.Sum(out.sum[:0])
+	h.Sum(out.digest[:0])
 	return out
 }
 
 type fileReader struct {
-	system  fs.FS           // nil: the files of this machine
-	seen    map[string]bool // folders, by their real path: symbolic links may go round in circles
-	sources []manifest.Source
-	bytes   int64
-	errs    []error
+	fsys        fs.FS           // nil: the files of this machine
+	visitedDirs map[string]bool // folders, by their real path: symbolic links may go round in circles
+	sources     []manifest.Source
+	totalBytes  int64
+	errs        []error
 }
 
-func (r *fileReader) path(name string) {
+func (r *fileReader) addPath(name string) {
 	info, err := r.stat(name)
 	switch {
 	case err != nil:
 		r.errs = append(r.errs, err)
 	case !info.IsDir():
-		r.file(name, info, false)
+		r.addFile(name, info, false)
 	default:
 		found := len(r.sources)
-		if r.folder(name, 0); len(r.sources) == found && len(r.errs) == 0 {
+		if r.addDir(name, 0); len(r.sources) == found && len(r.errs) == 0 {
 			r.errs = append(r.errs, fmt.Errorf("%s: no manifests found (*.yaml, *.yml, *.json)", name))
 		}
 	}
 }
 
-func (r *fileReader) folder(name string, depth int) {
-	if depth > maxDepth {
-		r.errs = append(r.errs, fmt.Errorf("%s: directories are nested more than %d levels deep", name, maxDepth))
+func (r *fileReader) addDir(name string, depth int) {
+	if depth > maxDirDepth {
+		r.errs = append(r.errs, fmt.Errorf("%s: directories are nested more than %d levels deep", name, maxDirDepth))
 		return
 	}
-	if r.system == nil {
+	if r.fsys == nil {
 		real, err := filepath.EvalSymlinks(name)
 		if err != nil {
 			r.errs = append(r.errs, err)
 			return
 		}
-		if r.seen[real] {
+		if r.visitedDirs[real] {
 			return
 		}
-		r.seen[real] = true
+		r.visitedDirs[real] = true
 	}
 	entries, err := r.readDir(name)
 	if err != nil {
@@ -98,15 +98,15 @@ func (r *fileReader) folder(name string, depth int) {
 		if strings.HasPrefix(e.Name(), ".") || len(r.errs) > 0 { // a ConfigMap's ..data is what the other files lead to
 			continue
 		}
-		file := r.join(name, e.Name())
+		file := r.joinPath(name, e.Name())
 		info, err := r.stat(file) // of what a link leads to
 		switch {
 		case err != nil:
 			r.errs = append(r.errs, err)
 		case info.IsDir():
-			r.folder(file, depth+1)
+			r.addDir(file, depth+1)
 		case isManifest(e.Name()):
-			r.file(file, info, true)
+			r.addFile(file, info, true)
 		}
 	}
 }
@@ -115,20 +115,20 @@ func isManifest(name string) bool {
 	return slices.Contains([]string{".yaml", ".yml", ".json"}, path.Ext(name)) && name != "kustomization.yaml" && name != "kustomization.yml"
 }
 
-func (r *fileReader) file(name string, info fs.FileInfo, inFolder bool) {
+func (r *fileReader) addFile(name string, info fs.FileInfo, inDir bool) {
 	if !info.Mode().IsRegular() {
 		r.errs = append(r.errs, fmt.Errorf("%s: not a regular file or directory", name))
 		return
 	}
-	data, err := r.readFile(name, maxBytes-r.bytes+1)
-	if r.bytes += int64(len(data)); err == nil && r.bytes > maxBytes {
-		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxBytes>>20)
+	data, err := r.readFile(name, maxTotalBytes-r.totalBytes+1)
+	if r.totalBytes += int64(len(data)); err == nil && r.totalBytes > maxTotalBytes {
+		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxTotalBytes>>20)
 	}
 	if err != nil {
 		r.errs = append(r.errs, err)
 		return
 	}
-	r.sources = append(r.sources, manifest.Source{Name: name, Data: data, InFolder: inFolder})
+	r.sources = append(r.sources, manifest.Source{Name: name, Data: data, FromDirectory: inDir})
 }
 
 func (r *fileReader) readFile(name string, limit int64) ([]byte, error) {
@@ -141,29 +141,29 @@ func (r *fileReader) readFile(name string, limit int64) ([]byte, error) {
 }
 
 func (r *fileReader) open(name string) (fs.File, error) {
-	if r.system != nil {
-		return r.system.Open(name)
+	if r.fsys != nil {
+		return r.fsys.Open(name)
 	}
 	return os.Open(name)
 }
 
 func (r *fileReader) stat(name string) (fs.FileInfo, error) {
-	if r.system != nil {
-		return fs.Stat(r.system, name)
+	if r.fsys != nil {
+		return fs.Stat(r.fsys, name)
 	}
 	return os.Stat(name)
 }
 
 func (r *fileReader) readDir(name string) ([]fs.DirEntry, error) {
-	if r.system != nil {
-		return fs.ReadDir(r.system, name)
+	if r.fsys != nil {
+		return fs.ReadDir(r.fsys, name)
 	}
 	return os.ReadDir(name)
 }
 
-func (r *fileReader) join(folder, name string) string {
-	if r.system != nil {
-		return path.Join(folder, name)
+func (r *fileReader) joinPath(dir, name string) string {
+	if r.fsys != nil {
+		return path.Join(dir, name)
 	}
-	return filepath.Join(folder, name)
+	return filepath.Join(dir, name)
 }

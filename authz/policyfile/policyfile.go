@@ -54,7 +54,7 @@ func Load(paths ...string) (authz.Chain, error) { return Options{}.Load(paths...
 
 // Load reads the policies of files and folders. A policy with placeholders, such as a Helm template, is an error.
 func (o Options) Load(paths ...string) (authz.Chain, error) {
-	files := o.read(paths)
+	files := o.readSnapshot(paths)
 	if files.err != nil {
 		return nil, files.err
 	}
@@ -69,7 +69,7 @@ func (o Options) Parse(text string) (authz.Chain, error) {
 	return o.compile([]manifest.Source{{Name: "policies", Data: []byte(text)}})
 }
 
-func (o *Options) log() *slog.Logger {
+func (o *Options) logger() *slog.Logger {
 	if o.Log != nil {
 		return o.Log
 	}

@@ -16,27 +16,27 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 )
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLogger = slog.New(slog.DiscardHandler)
 
-func policy(namespace, name, spec string) string {
+func policyYAML(namespace, name, spec string) string {
 	return fmt.Sprintf("apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: %s}\nspec: %s\n---\n", name, namespace, spec)
 }
 
-func get(path string) *authz.Request {
+func newGetRequest(path string) *authz.Request {
 	return &authz.Request{HTTP: true, Method: "GET", Path: path, Authority: "cart"}
 }
 
-const toCart = `targetRefs: [{kind: Service, group: "", name: cart}]`
+const cartTargetRefs = `targetRefs: [{kind: Service, group: "", name: cart}]`
 
 // Which of a folder's policies are for the program, and what is an error.
-func TestWhoIsGuarded(t *testing.T) {
-	cart := policy("shop", "cart", `{`+toCart+`, rules: [{to: [{operation: {paths: [/cart, /both]}}]}]}`)
-	reviews := policy("shop", "reviews", `{targetRefs: [{kind: Service, group: "", name: reviews}], rules: [{to: [{operation: {paths: [/reviews]}}]}]}`)
-	everybody := policy("shop", "wide", `{rules: [{to: [{operation: {paths: [/wide, /both]}}]}]}`)
+func TestPolicySelection(t *testing.T) {
+	cart := policyYAML("shop", "cart", `{`+cartTargetRefs+`, rules: [{to: [{operation: {paths: [/cart, /both]}}]}]}`)
+	reviews := policyYAML("shop", "reviews", `{targetRefs: [{kind: Service, group: "", name: reviews}], rules: [{to: [{operation: {paths: [/reviews]}}]}]}`)
+	namespaceWide := policyYAML("shop", "wide", `{rules: [{to: [{operation: {paths: [/wide, /both]}}]}]}`)
 	ofPods := func(app string) string {
-		return policy("shop", "pods-"+app, `{selector: {matchLabels: {app: `+app+`}}, rules: [{to: [{operation: {paths: [/`+app+`]}}]}]}`)
+		return policyYAML("shop", "pods-"+app, `{selector: {matchLabels: {app: `+app+`}}, rules: [{to: [{operation: {paths: [/`+app+`]}}]}]}`)
 	}
-	deny := policy("istio-system", "mesh", `{action: DENY, rules: [{to: [{operation: {paths: ["/wide/*", /cart/x]}}]}]}`)
+	deny := policyYAML("istio-system", "mesh", `{action: DENY, rules: [{to: [{operation: {paths: ["/wide/*", /cart/x]}}]}]}`)
 	for _, c := range []struct {
 		name    string
 		files   string
@@ -48,10 +48,10 @@ func TestWhoIsGuarded(t *testing.T) {
 		{"two Services", cart + reviews, policyfile.Options{}, "", "Options.For"},
 		{"one of two", cart + reviews, policyfile.Options{For: "Service/shop/reviews"}, "/reviews", ""},
 		{"another Service", cart, policyfile.Options{For: "Service/shop/orders"}, "", "none of the 1 policies applies to Service/shop/orders"},
-		{"a whole namespace", everybody, policyfile.Options{}, "/wide /both", ""},
-		{"a Service, and its namespace", cart + everybody, policyfile.Options{}, "/both", ""},
-		{"the whole mesh", everybody + deny, policyfile.Options{}, "/wide /both", ""},
-		{"two namespaces", everybody + policy("web", "x", "{}"), policyfile.Options{}, "", "several namespaces (shop, web)"},
+		{"a whole namespace", namespaceWide, policyfile.Options{}, "/wide /both", ""},
+		{"a Service, and its namespace", cart + namespaceWide, policyfile.Options{}, "/both", ""},
+		{"the whole mesh", namespaceWide + deny, policyfile.Options{}, "/wide /both", ""},
+		{"two namespaces", namespaceWide + policyYAML("web", "x", "{}"), policyfile.Options{}, "", "several namespaces (shop, web)"},
 		{"pods by their labels", ofPods("cart"), policyfile.Options{}, "/cart", ""},
 		{"different pods", ofPods("cart") + ofPods("reviews"), policyfile.Options{}, "", "Options.Labels"},
 		{"one kind of pods", ofPods("cart") + ofPods("reviews"), policyfile.Options{Labels: map[string]string{"app": "reviews"}}, "/reviews", ""},
@@ -60,7 +60,7 @@ func TestWhoIsGuarded(t *testing.T) {
 		{"a mistake", strings.Replace(cart, "paths", "path", 1), policyfile.Options{}, "", "p.yaml:4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			c.options.FS, c.options.Log = fstest.MapFS{"policies/p.yaml": {Data: []byte(c.files)}}, quiet
+			c.options.FS, c.options.Log = fstest.MapFS{"policies/p.yaml": {Data: []byte(c.files)}}, discardLogger
 			chain, err := c.options.Load("policies")
 			if c.err != "" {
 				if err == nil || !strings.Contains(err.Error(), c.err) {
@@ -73,7 +73,7 @@ func TestWhoIsGuarded(t *testing.T) {
 			}
 			var allowed []string
 			for _, path := range []string{"/cart", "/reviews", "/wide", "/both", "/wide/x", "/cart/x"} {
-				if chain.Decide(get(path)).Allowed {
+				if chain.Decide(newGetRequest(path)).Allowed {
 					allowed = append(allowed, path)
 				}
 			}
@@ -85,12 +85,12 @@ func TestWhoIsGuarded(t *testing.T) {
 }
 
 // A folder has other files too. What cannot be read is named.
-func TestFiles(t *testing.T) {
+func TestLoadFilesAndDirectories(t *testing.T) {
 	dir := t.TempDir()
-	write(t, filepath.Join(dir, "a", "p.yaml"), policy("shop", "p", "{rules: [{}]}"))
-	write(t, filepath.Join(dir, "README.md"), "text")
-	write(t, filepath.Join(dir, "tool.yaml"), "settings: {of: another tool}")
-	write(t, filepath.Join(dir, ".hidden.yaml"), "{{")
+	writeFile(t, filepath.Join(dir, "a", "p.yaml"), policyYAML("shop", "p", "{rules: [{}]}"))
+	writeFile(t, filepath.Join(dir, "README.md"), "text")
+	writeFile(t, filepath.Join(dir, "tool.yaml"), "settings: {of: another tool}")
+	writeFile(t, filepath.Join(dir, ".hidden.yaml"), "{{")
 	if err := os.Symlink(dir, filepath.Join(dir, "a", "round")); err != nil {
 		t.Fatal(err)
 	}
@@ -115,9 +115,9 @@ func TestWatchConfigMap(t *testing.T) {
 	mount := func(text string) {
 		t.Helper()
 		version++
-		folder := fmt.Sprintf("..2026_%d", version)
-		write(t, filepath.Join(dir, folder, "p.yaml"), text)
-		if err := os.Symlink(folder, filepath.Join(dir, "..data_tmp")); err != nil {
+		versionDir := fmt.Sprintf("..2026_%d", version)
+		writeFile(t, filepath.Join(dir, versionDir, "p.yaml"), text)
+		if err := os.Symlink(versionDir, filepath.Join(dir, "..data_tmp")); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Rename(filepath.Join(dir, "..data_tmp"), filepath.Join(dir, "..data")); err != nil {
@@ -125,52 +125,52 @@ func TestWatchConfigMap(t *testing.T) {
 		}
 	}
 	allow := func(path string) string {
-		return policy("shop", "p", "{rules: [{to: [{operation: {paths: ["+path+"]}}]}]}")
+		return policyYAML("shop", "p", "{rules: [{to: [{operation: {paths: ["+path+"]}}]}]}")
 	}
 	mount(allow("/one"))
 	if err := os.Symlink(filepath.Join("..data", "p.yaml"), filepath.Join(dir, "p.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	changes := make(chan error)
-	w, err := policyfile.Options{Every: 5 * time.Millisecond, Log: quiet, Changed: func(err error) { changes <- err }}.Watch(dir)
+	w, err := policyfile.Options{Every: 5 * time.Millisecond, Log: discardLogger, Changed: func(err error) { changes <- err }}.Watch(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer w.Close()
-	holds := func(path string) {
+	checkOnlyAllowed := func(path string) {
 		t.Helper()
 		for _, p := range []string{"/one", "/two", "/three"} {
-			if got := w.Current().Decide(get(p)).Allowed; got != (p == path) {
+			if got := w.Current().Decide(newGetRequest(p)).Allowed; got != (p == path) {
 				t.Errorf("%s allowed: %v, while %s holds", p, got, path)
 			}
 		}
 	}
-	holds("/one")
+	checkOnlyAllowed("/one")
 	mount(allow("/two"))
 	if err := <-changes; err != nil || w.Err() != nil {
 		t.Fatal(err, w.Err())
 	}
-	holds("/two")
+	checkOnlyAllowed("/two")
 	mount("kind: AuthorizationPolicy\napiVersion: security.istio.io/v1\nmetadata: {name: p}\nspec: {rule: []}\n")
 	if err := <-changes; err == nil || w.Err() == nil || !strings.Contains(err.Error(), "did you mean rules?") {
 		t.Fatal(err, w.Err())
 	}
-	holds("/two")
+	checkOnlyAllowed("/two")
 	if err := os.Rename(filepath.Join(dir, "..data"), filepath.Join(dir, "..gone")); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-changes; !errors.Is(err, fs.ErrNotExist) {
 		t.Fatal(err)
 	}
-	holds("/two")
+	checkOnlyAllowed("/two")
 	mount(allow("/three"))
 	if err := <-changes; err != nil || w.Err() != nil {
 		t.Fatal(err, w.Err())
 	}
-	holds("/three")
+	checkOnlyAllowed("/three")
 }
 
-func write(t *testing.T, file, text string) {
+func writeFile(t *testing.T, file, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
 		t.Fatal(err)

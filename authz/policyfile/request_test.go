@@ -15,7 +15,7 @@ import (
 )
 
 // chainOf compiles one policy per spec. The prefix "dry " marks a dry run.
-func chainOf(t *testing.T, specs ...string) authz.Chain {
+func parseSpecs(t *testing.T, specs ...string) authz.Chain {
 	t.Helper()
 	var text strings.Builder
 	for i, spec := range specs {
@@ -35,9 +35,9 @@ const (
 	webID   = "spiffe://cluster.local/ns/web/sa/x"
 )
 
-type emptyState struct{}
+type emptyFilterState struct{}
 
-func (emptyState) FilterState(string) (string, bool) { return "", false }
+func (emptyFilterState) FilterState(string) (string, bool) { return "", false }
 
 func TestPeerCertificateIsTheIdentity(t *testing.T) {
 	for _, rules := range []int{1, 200} { // Large sets are evaluated with an index.
@@ -46,8 +46,8 @@ func TestPeerCertificateIsTheIdentity(t *testing.T) {
 			deny = append(deny, fmt.Sprintf("{from: [{source: {namespaces: [n%d]}}]}", i))
 		}
 		deny = append(deny, "{from: [{source: {namespaces: [guest]}}]}")
-		noGuests := chainOf(t, "action: DENY, rules: ["+strings.Join(deny, ",")+"]")
-		onlyWeb := chainOf(t, "rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/x]}}]}]")
+		noGuests := parseSpecs(t, "action: DENY, rules: ["+strings.Join(deny, ",")+"]")
+		onlyWeb := parseSpecs(t, "rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/x]}}]}]")
 		for _, c := range []struct {
 			uris    []string
 			allowed bool
@@ -60,7 +60,7 @@ func TestPeerCertificateIsTheIdentity(t *testing.T) {
 		} {
 			r := &authz.Request{HTTP: true, Method: "GET", Path: "/", Peer: &authz.Peer{URISANs: c.uris}}
 			if rules > 1 {
-				r.FilterState = emptyState{}
+				r.FilterState = emptyFilterState{}
 			}
 			if a, b := noGuests.Decide(r).Allowed, onlyWeb.Decide(r).Allowed; a != c.allowed || b != c.allowed {
 				t.Errorf("%d rules, %v: allowed = %t by DENY and %t by ALLOW, want %t", rules, c.uris, a, b, c.allowed)
@@ -70,7 +70,7 @@ func TestPeerCertificateIsTheIdentity(t *testing.T) {
 }
 
 func TestRequestSetters(t *testing.T) {
-	chain := chainOf(t, `rules: [{from: [{source: {namespaces: [web], requestPrincipals: [issuer/ann]}}], when: [`+
+	chain := parseSpecs(t, `rules: [{from: [{source: {namespaces: [web], requestPrincipals: [issuer/ann]}}], when: [`+
 		`{key: "request.headers[x-team]", values: [ops]}, {key: "request.auth.claims[scope]", values: [write]}]}]`)
 	claims := map[string]any{"iss": "issuer", "sub": "ann", "scope": "read write"}
 	for name, c := range map[string]struct {
@@ -113,7 +113,7 @@ func TestDryRunPredictsEnforcement(t *testing.T) {
 				enforced, dry = append(enforced, specs[i]), append(dry, []string{"", "", "dry "}[n%3]+specs[i])
 			}
 		}
-		chain, reference := chainOf(t, dry...), chainOf(t, enforced...)
+		chain, reference := parseSpecs(t, dry...), parseSpecs(t, enforced...)
 		for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
 			r := &authz.Request{HTTP: true, Method: method, Path: "/"}
 			now, want := chain.Decide(r).Allowed, reference.Decide(r).Allowed

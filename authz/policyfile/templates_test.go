@@ -9,7 +9,7 @@ import (
 )
 
 // What the command line leaves out of a repository is an error for a program: without it somebody might get in.
-func TestNothingIsLeftOut(t *testing.T) {
+func TestTemplatesAndInvalidFilesAreErrors(t *testing.T) {
 	policy := func(name, spec string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + ", namespace: shop}\nspec: " + spec + "\n"
 	}

@@ -15,12 +15,12 @@ import (
 // It reads the files again and again, rather than to ask the system for events: that works for mounted ConfigMaps, where links change and not
 // files, and on every file system.
 type Watcher struct {
-	options Options
-	paths   []string
-	holds   atomic.Pointer[authz.Chain]
-	problem atomic.Pointer[error]
-	end     func()
-	ended   chan struct{}
+	options     Options
+	paths       []string
+	activeChain atomic.Pointer[authz.Chain]
+	reloadErr   atomic.Pointer[error]
+	stop        func()
+	stopped     chan struct{}
 }
 
 // Watch follows policies with zero [Options].
@@ -29,7 +29,7 @@ func Watch(paths ...string) (*Watcher, error) { return Options{}.Watch(paths...)
 // Watch reads the policies of files and folders, and follows them until Close. The error is one of the first reading. Later mistakes change nothing: the
 // last good policies go on holding, also where all files are gone.
 func (o Options) Watch(paths ...string) (*Watcher, error) {
-	first := o.read(paths)
+	first := o.readSnapshot(paths)
 	if first.err != nil {
 		return nil, first.err
 	}
@@ -40,60 +40,60 @@ func (o Options) Watch(paths ...string) (*Watcher, error) {
 	if o.Every <= 0 {
 		o.Every = time.Second
 	}
-	w := &Watcher{options: o, paths: paths, ended: make(chan struct{})}
-	w.end = sync.OnceFunc(func() { close(w.ended) })
-	w.holds.Store(&chain)
-	go w.run(first.sum)
+	w := &Watcher{options: o, paths: paths, stopped: make(chan struct{})}
+	w.stop = sync.OnceFunc(func() { close(w.stopped) })
+	w.activeChain.Store(&chain)
+	go w.poll(first.digest)
 	return w, nil
 }
 
 // Current is the chain that holds now.
-func (w *Watcher) Current() authz.Chain { return *w.holds.Load() }
+func (w *Watcher) Current() authz.Chain { return *w.activeChain.Load() }
 
 // Err is what is wrong with the files, so that older policies hold than they say; nil if all is well.
 func (w *Watcher) Err() error {
-	if err := w.problem.Load(); err != nil {
+	if err := w.reloadErr.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
 // Close ends the watching. Current stays as it is. It may be called more than once, and by Options.Changed.
-func (w *Watcher) Close() { w.end() }
+func (w *Watcher) Close() { w.stop() }
 
-func (w *Watcher) run(known [sha256.Size]byte) {
+func (w *Watcher) poll(known [sha256.Size]byte) {
 	ticker := time.NewTicker(w.options.Every)
 	defer ticker.Stop()
 	seen := known // the last time
 	for {
 		select {
-		case <-w.ended:
+		case <-w.stopped:
 			return
 		case <-ticker.C:
 		}
-		now := w.options.read(w.paths)
-		if now.sum == seen && now.sum != known {
-			known = now.sum
-			w.take(now)
+		now := w.options.readSnapshot(w.paths)
+		if now.digest == seen && now.digest != known {
+			known = now.digest
+			w.reload(now)
 		}
-		seen = now.sum
+		seen = now.digest
 	}
 }
 
 // take puts new policies in force, if they are good.
-func (w *Watcher) take(f files) {
+func (w *Watcher) reload(f fileSnapshot) {
 	err := f.err
 	var chain authz.Chain
 	if err == nil {
 		chain, err = w.options.compile(f.sources)
 	}
 	if err != nil {
-		w.problem.Store(&err)
-		w.options.log().Error("failed to reload policies; the last valid policies stay in effect", slog.Any("error", err))
+		w.reloadErr.Store(&err)
+		w.options.logger().Error("failed to reload policies; the last valid policies stay in effect", slog.Any("error", err))
 	} else {
-		w.holds.Store(&chain)
-		w.problem.Store(nil)
-		w.options.log().Info("reloaded policies")
+		w.activeChain.Store(&chain)
+		w.reloadErr.Store(nil)
+		w.options.logger().Info("reloaded policies")
 	}
 	if w.options.Changed != nil {
 		w.options.Changed(err)

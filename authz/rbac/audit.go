@@ -24,8 +24,8 @@ type Audit struct {
 // AuditOf returns the audit options of rules, nil if there are none. A logger that is unknown and not optional is an error
 // that names it.
 func AuditOf(rules *rbacv3.RBAC) (*Audit, error) {
-	a, err := audit(rules.GetAuditLoggingOptions())
-	return a, at("audit_logging_options", err)
+	a, err := translateAudit(rules.GetAuditLoggingOptions())
+	return a, wrapField("audit_logging_options", err)
 }
 
 // Wants reports whether a decision is to be written down. A nil Audit wants none.
@@ -39,7 +39,7 @@ func (a *Audit) Wants(d authz.Decision) bool {
 	return a.OnDeny
 }
 
-func audit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
+func translateAudit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 	if options == nil {
 		return nil, nil
 	}
@@ -53,7 +53,7 @@ func audit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 	case rbacv3.RBAC_AuditLoggingOptions_ON_DENY_AND_ALLOW:
 		a.OnDeny, a.OnAllow = true, true
 	default:
-		return nil, at("audit_condition", fmt.Errorf("unknown value %d", options.GetAuditCondition()))
+		return nil, wrapField("audit_condition", fmt.Errorf("unknown value %d", options.GetAuditCondition()))
 	}
 	for i, logger := range options.GetLoggerConfigs() {
 		field := fmt.Sprintf("logger_configs[%d].audit_logger", i)
@@ -61,16 +61,16 @@ func audit(options *rbacv3.RBAC_AuditLoggingOptions) (*Audit, error) {
 		var stdout streamv3.StdoutAuditLog
 		switch {
 		case config == nil:
-			return nil, at(field, errors.New("not set"))
+			return nil, wrapField(field, errors.New("not set"))
 		case config.MessageIs(&stdout):
-			if err := unpack(config, &stdout); err != nil {
-				return nil, at(field, err)
+			if err := unpackExtension(config, &stdout); err != nil {
+				return nil, wrapField(field, err)
 			}
 			a.Stdout = true
 		case logger.GetIsOptional():
 			a.Unknown = append(a.Unknown, config.GetTypeUrl())
 		default:
-			return nil, at(field, unknownExtension(config))
+			return nil, wrapField(field, unknownExtensionError(config))
 		}
 	}
 	return a, nil

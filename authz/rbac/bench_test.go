@@ -19,8 +19,8 @@ func BenchmarkCompile(b *testing.B) {
 		"namespaces":           {`{"prefix": "/service%d/%d"}`, `{"safe_regex": {"regex": ".*/ns/ns%d/.*"}}`},
 	} {
 		b.Run(name, func(b *testing.B) {
-			rules := push(b, c.path, c.principal)
-			before := heap()
+			rules := benchmarkRules(b, c.path, c.principal)
+			before := liveHeapBytes()
 			var set *authz.PolicySet
 			b.ReportAllocs()
 			for b.Loop() {
@@ -29,7 +29,7 @@ func BenchmarkCompile(b *testing.B) {
 					b.Fatal(err)
 				}
 			}
-			b.ReportMetric(float64(heap()-before), "retained-B")
+			b.ReportMetric(float64(liveHeapBytes()-before), "retained-B")
 			runtime.KeepAlive(rules)
 			runtime.KeepAlive(set)
 		})
@@ -37,16 +37,16 @@ func BenchmarkCompile(b *testing.B) {
 }
 
 // pushes are those made so far: with -count each benchmark runs several times, and they take longer to make than to compile.
-var pushes = map[string]*rbacv3.RBAC{}
+var benchmarkRulesCache = map[string]*rbacv3.RBAC{}
 
-func push(b *testing.B, path, principal string) *rbacv3.RBAC {
-	if rules := pushes[path]; rules != nil {
+func benchmarkRules(b *testing.B, path, principal string) *rbacv3.RBAC {
+	if rules := benchmarkRulesCache[path]; rules != nil {
 		return rules
 	}
 	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
 	for i := range 10_000 {
 		for rule := range 10 {
-			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = parse(b, &rbacv3.Policy{}, fmt.Sprintf(`{
+			rules.Policies[fmt.Sprintf("ns[shop]-policy[p%d]-rule[%d]", i, rule)] = parseJSON(b, &rbacv3.Policy{}, fmt.Sprintf(`{
 				"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"url_path": {"path": `+path+`}}]}}]}}],
 				"principals": [{"and_ids": {"ids": [{"or_ids": {"ids": [{"filter_state": {"key": "io.istio.peer_principal",
 					"string_match": `+principal+`}}]}}]}}]}`, i, rule, i))
@@ -60,11 +60,11 @@ func push(b *testing.B, path, principal string) *rbacv3.RBAC {
 	if err := proto.Unmarshal(wire, rules); err != nil { // the strings are then as they come from a push
 		b.Fatal(err)
 	}
-	pushes[path] = rules
+	benchmarkRulesCache[path] = rules
 	return rules
 }
 
-func heap() int64 {
+func liveHeapBytes() int64 {
 	var m runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&m)

@@ -24,12 +24,12 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 	if rules == nil {
 		return nil, nil
 	}
-	if !surelyValid(rules) {
-		if err := validate(rules); err != nil {
+	if !fastValidate(rules) {
+		if err := validateMessage(rules); err != nil {
 			return nil, err
 		}
 	}
-	t, err := translate(rules, http)
+	t, err := translateRules(rules, httpLayer)
 	if err != nil {
 		return nil, err
 	}
@@ -37,22 +37,22 @@ func Compile(rules *rbacv3.RBAC) (*authz.PolicySet, error) {
 }
 
 // layer is what a filter works on. Envoy refuses header rules in the network filter, which sees none.
-type layer uint8
+type filterLayer uint8
 
 const (
-	http layer = iota
-	network
+	httpLayer filterLayer = iota
+	networkLayer
 )
 
 // validate refuses what the API's own constraints forbid, which Envoy refuses too, and fields that this build does not
 // know.
-func validate(m interface {
+func validateMessage(m interface {
 	proto.Message
 	Validate() error
 }) error {
 	// Side by side: of a large set, each of the two takes about as long as translating it.
 	unknown := make(chan error, 1)
-	go func() { unknown <- refuseUnknownFields(m) }()
+	go func() { unknown <- rejectUnknownFields(m) }()
 	if err := m.Validate(); err != nil {
 		return err
 	}
@@ -66,20 +66,20 @@ type translation struct {
 	audit    *Audit
 
 	// A matcher tree has these in place of the three above.
-	tree  bool
-	rules []authz.Rule
-	logs  bool // one of the rules logs
+	isTree       bool
+	rules        []authz.Rule
+	hasLogAction bool // one of the rules logs
 }
 
 func (t *translation) compile() (*authz.PolicySet, error) {
-	if t.tree {
+	if t.isTree {
 		return authz.CompileOrdered(t.rules)
 	}
 	return authz.Compile(t.action, t.policies)
 }
 
 // names are those that a decision may have. The denial of a tree where Envoy can't go on has none.
-func (t *translation) names() []string {
+func (t *translation) policyNames() []string {
 	var names []string
 	for i := range t.policies {
 		names = append(names, t.policies[i].Name)
@@ -93,20 +93,20 @@ func (t *translation) names() []string {
 	return slices.Compact(names)
 }
 
-func translate(rules *rbacv3.RBAC, l layer) (*translation, error) {
-	action, err := actionOf(rules.GetAction())
+func translateRules(rules *rbacv3.RBAC, l filterLayer) (*translation, error) {
+	action, err := translateAction(rules.GetAction())
 	if err != nil {
-		return nil, at("action", err)
+		return nil, wrapField("action", err)
 	}
 	t := &translation{action: action}
-	if t.audit, err = audit(rules.GetAuditLoggingOptions()); err != nil {
-		return nil, at("audit_logging_options", err)
+	if t.audit, err = translateAudit(rules.GetAuditLoggingOptions()); err != nil {
+		return nil, wrapField("audit_logging_options", err)
 	}
 	names := slices.Sorted(maps.Keys(rules.GetPolicies())) // sorted, so that of several errors it is always the same
 	t.policies = make([]authz.Policy, len(names))
-	err = inParts(len(names), func(from, to int) error {
+	err = runInParallel(len(names), func(from, to int) error {
 		for i := from; i < to; i++ {
-			p, err := compilePolicy(rules.GetPolicies()[names[i]], l)
+			p, err := translatePolicy(rules.GetPolicies()[names[i]], l)
 			if err != nil {
 				return fmt.Errorf("policy %q: %w", names[i], err)
 			}
@@ -122,9 +122,9 @@ func translate(rules *rbacv3.RBAC, l layer) (*translation, error) {
 }
 
 // inParts does n things on all processors, if there are many, and returns the first error in their order.
-func inParts(n int, do func(from, to int) error) error {
-	const many = 1_000
-	if n < many {
+func runInParallel(n int, do func(from, to int) error) error {
+	const minParallel = 1_000
+	if n < minParallel {
 		return do(0, n)
 	}
 	parts := runtime.GOMAXPROCS(0)
@@ -142,7 +142,7 @@ func inParts(n int, do func(from, to int) error) error {
 	return nil
 }
 
-func actionOf(a rbacv3.RBAC_Action) (authz.Action, error) {
+func translateAction(a rbacv3.RBAC_Action) (authz.Action, error) {
 	switch a {
 	case rbacv3.RBAC_ALLOW:
 		return authz.Allow, nil
@@ -154,30 +154,30 @@ func actionOf(a rbacv3.RBAC_Action) (authz.Action, error) {
 	return 0, fmt.Errorf("unknown value %d", a)
 }
 
-func compilePolicy(p *rbacv3.Policy, l layer) (authz.Policy, error) {
+func translatePolicy(p *rbacv3.Policy, l filterLayer) (authz.Policy, error) {
 	switch {
 	case p.GetCondition() != nil:
-		return authz.Policy{}, notSupported("condition", "CEL")
+		return authz.Policy{}, unsupportedFieldError("condition", "CEL")
 	case p.GetCheckedCondition() != nil:
-		return authz.Policy{}, notSupported("checked_condition", "CEL")
+		return authz.Policy{}, unsupportedFieldError("checked_condition", "CEL")
 	case p.GetCelConfig() != nil:
-		return authz.Policy{}, notSupported("cel_config", "CEL")
+		return authz.Policy{}, unsupportedFieldError("cel_config", "CEL")
 	}
-	permissions, err := each("permissions", p.GetPermissions(), l, permission)
+	permissions, err := translateList("permissions", p.GetPermissions(), l, translatePermission)
 	if err != nil {
 		return authz.Policy{}, err
 	}
-	principals, err := each("principals", p.GetPrincipals(), l, principal)
+	principals, err := translateList("principals", p.GetPrincipals(), l, translatePrincipal)
 	return authz.Policy{Permissions: permissions, Principals: principals}, err
 }
 
 // each compiles a list, and says in an error which element it is about.
-func each[M any](field string, list []M, l layer, compile func(M, layer) (authz.Clause, error)) ([]authz.Clause, error) {
+func translateList[M any](field string, list []M, l filterLayer, compile func(M, filterLayer) (authz.Clause, error)) ([]authz.Clause, error) {
 	clauses := make([]authz.Clause, 0, len(list))
 	for i, m := range list {
 		c, err := compile(m, l)
 		if err != nil {
-			return nil, at(fmt.Sprintf("%s[%d]", field, i), err)
+			return nil, wrapField(fmt.Sprintf("%s[%d]", field, i), err)
 		}
 		clauses = append(clauses, c)
 	}
@@ -194,7 +194,7 @@ func (e *fieldError) Error() string { return e.path + ": " + e.err.Error() }
 func (e *fieldError) Unwrap() error { return e.err }
 
 // at puts a field before the path of an error; nil stays nil.
-func at(field string, err error) error {
+func wrapField(field string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -207,6 +207,6 @@ func at(field string, err error) error {
 // errNotSupported is in every error about a field that is known but not implemented.
 var errNotSupported = errors.New("not supported")
 
-func notSupported(field, hint string) error {
-	return at(field, fmt.Errorf("%w (%s)", errNotSupported, hint))
+func unsupportedFieldError(field, hint string) error {
+	return wrapField(field, fmt.Errorf("%w (%s)", errNotSupported, hint))
 }

@@ -14,34 +14,34 @@ import (
 )
 
 // unknownExtension is the error about an extension that is not one of those that a place may have.
-func unknownExtension(config *anypb.Any) error {
+func unknownExtensionError(config *anypb.Any) error {
 	return fmt.Errorf("%w (extension %s)", errNotSupported, config.GetTypeUrl())
 }
 
 // unpack reads the configuration of an extension, with the checks of validate.
-func unpack(config *anypb.Any, m interface {
+func unpackExtension(config *anypb.Any, m interface {
 	proto.Message
 	Validate() error
 }) error {
 	if err := config.UnmarshalTo(m); err != nil {
 		return err
 	}
-	return validate(m)
+	return validateMessage(m)
 }
 
 // custom translates a principal extension. There is one: envoy.rbac.principals.mtls_authenticated.
-func custom(config *anypb.Any) (authz.Clause, error) {
+func translateCustomPrincipal(config *anypb.Any) (authz.Clause, error) {
 	var m mtlsv3.Config
 	if !config.MessageIs(&m) {
-		return nil, unknownExtension(config)
+		return nil, unknownExtensionError(config)
 	}
-	if err := unpack(config, &m); err != nil {
+	if err := unpackExtension(config, &m); err != nil {
 		return nil, err
 	}
 	switch san := m.GetSanMatcher(); {
 	case san != nil: // a name implies a certificate, so the other field adds nothing
-		c, err := subjectAltName(san)
-		return c, at("san_matcher", err)
+		c, err := translateSANMatcher(san)
+		return c, wrapField("san_matcher", err)
 	case m.GetAnyValidatedClientCertificate():
 		return &authz.Certificate{Names: authz.AnyName}, nil
 	}
@@ -49,10 +49,10 @@ func custom(config *anypb.Any) (authz.Clause, error) {
 }
 
 // subjectAltName translates a test of one kind of name. The kinds that a Request does not have are refused.
-func subjectAltName(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
-	pattern, err := stringMatch(m.GetMatcher())
+func translateSANMatcher(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
+	pattern, err := translateStringMatcher(m.GetMatcher())
 	if err != nil {
-		return nil, at("matcher", err)
+		return nil, wrapField("matcher", err)
 	}
 	switch m.GetSanType() {
 	case tlsv3.SubjectAltNameMatcher_URI:
@@ -64,5 +64,5 @@ func subjectAltName(m *tlsv3.SubjectAltNameMatcher) (authz.Clause, error) {
 		}
 		return &authz.Certificate{Names: authz.DNSNames, Pattern: pattern}, nil
 	}
-	return nil, notSupported("san_type", m.GetSanType().String())
+	return nil, unsupportedFieldError("san_type", m.GetSanType().String())
 }

@@ -52,14 +52,14 @@ type Filter struct {
 	Notes []string
 
 	// hints: a decision of Enforced tells whether to log the request.
-	hintAlways, hintOnMatch bool
+	logHintAlways, logHintOnMatch bool
 }
 
 // LogHint returns what an enforced decision says of the request's access log (LogNamespace, LogKey), and whether it says
 // anything: rules with action LOG always do, a matcher tree that has a LOG action somewhere does when any of its actions is
 // reached.
 func (f *Filter) LogHint(d authz.Decision) (hint, ok bool) {
-	return d.Action == authz.Log && d.Policy != "", f.hintAlways || f.hintOnMatch && d.Policy != ""
+	return d.Action == authz.Log && d.Policy != "", f.logHintAlways || f.logHintOnMatch && d.Policy != ""
 }
 
 // Keys are the two keys for one decision, with their prefix.
@@ -76,7 +76,7 @@ func Result(d authz.Decision) string {
 	return "denied"
 }
 
-func (f *Filter) setPrefixes(rules, shadow string) {
+func (f *Filter) setStatPrefixes(rules, shadow string) {
 	f.RulesStatPrefix, f.ShadowRulesStatPrefix = rules, shadow
 	f.EnforcedKeys = Keys{rules + "enforced_effective_policy_id", rules + "enforced_engine_result"}
 	f.ShadowKeys = Keys{shadow + "shadow_effective_policy_id", shadow + "shadow_engine_result"}
@@ -87,12 +87,12 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
 	}
-	if err := validate(config); err != nil {
+	if err := validateMessage(config); err != nil {
 		return nil, err
 	}
 	f := &Filter{PerRuleStats: config.GetTrackPerRuleStats()}
-	f.setPrefixes(config.GetRulesStatPrefix(), config.GetShadowRulesStatPrefix())
-	if err := f.compile(ofHTTP(config), http); err != nil {
+	f.setStatPrefixes(config.GetRulesStatPrefix(), config.GetShadowRulesStatPrefix())
+	if err := f.compileSets(httpRuleSources(config), httpLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
@@ -102,12 +102,12 @@ func FromHTTP(config *httpv3.RBAC) (*Filter, error) {
 // configuration. It replaces both rule sets: one without an rbac enforces nothing on that route. The two prefixes
 // fall back to the filter's.
 func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, error) {
-	if err := validate(override); err != nil {
+	if err := validateMessage(override); err != nil {
 		return nil, err
 	}
 	f, err := FromHTTP(override.GetRbac())
 	if err != nil {
-		return nil, at("rbac", err)
+		return nil, wrapField("rbac", err)
 	}
 	rules, shadow := f.RulesStatPrefix, f.ShadowRulesStatPrefix
 	if rules == "" {
@@ -116,7 +116,7 @@ func FromHTTPPerRoute(filter *Filter, override *httpv3.RBACPerRoute) (*Filter, e
 	if shadow == "" {
 		shadow = filter.ShadowRulesStatPrefix
 	}
-	f.setPrefixes(rules, shadow)
+	f.setStatPrefixes(rules, shadow)
 	return f, nil
 }
 
@@ -129,46 +129,46 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 	if config == nil {
 		return &Filter{}, nil
 	}
-	if err := validate(config); err != nil {
+	if err := validateMessage(config); err != nil {
 		return nil, err
 	}
 	if config.GetEnforcementType() != networkv3.RBAC_ONE_TIME_ON_FIRST_BYTE {
-		return nil, notSupported("enforcement_type", fmt.Sprintf("%v; connections are only checked once, on the "+
+		return nil, unsupportedFieldError("enforcement_type", fmt.Sprintf("%v; connections are only checked once, on the "+
 			"first byte", config.GetEnforcementType()))
 	}
 	delay := config.GetDelayDeny()
 	if delay != nil && (delay.CheckValid() != nil || delay.AsDuration() < 0) {
-		return nil, at("delay_deny", fmt.Errorf("invalid duration %v: must not be negative", delay))
+		return nil, wrapField("delay_deny", fmt.Errorf("invalid duration %v: must not be negative", delay))
 	}
 	f := &Filter{StatPrefix: config.GetStatPrefix(), DelayDeny: delay.AsDuration()}
-	f.setPrefixes("", config.GetShadowRulesStatPrefix())
-	if err := f.compile(ofNetwork(config), network); err != nil {
+	f.setStatPrefixes("", config.GetShadowRulesStatPrefix())
+	if err := f.compileSets(networkRuleSources(config), networkLayer); err != nil {
 		return nil, err
 	}
 	return f, nil
 }
 
 // sources are what the sets of a filter are made of.
-type sources struct {
+type ruleSources struct {
 	rules, shadowRules     *rbacv3.RBAC
 	matcher, shadowMatcher *xdsmatcherv3.Matcher
 }
 
-func ofHTTP(c *httpv3.RBAC) sources {
-	return sources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func httpRuleSources(c *httpv3.RBAC) ruleSources {
+	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
-func ofNetwork(c *networkv3.RBAC) sources {
-	return sources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
+func networkRuleSources(c *networkv3.RBAC) ruleSources {
+	return ruleSources{c.GetRules(), c.GetShadowRules(), c.GetMatcher(), c.GetShadowMatcher()}
 }
 
 // compile fills in the rule sets.
-func (f *Filter) compile(s sources, l layer) error {
-	enforced, err := f.translate("", s.rules, s.matcher, l)
+func (f *Filter) compileSets(s ruleSources, l filterLayer) error {
+	enforced, err := f.translateSource("", s.rules, s.matcher, l)
 	if err != nil {
 		return err
 	}
-	shadow, err := f.translate("shadow_", s.shadowRules, s.shadowMatcher, l)
+	shadow, err := f.translateSource("shadow_", s.shadowRules, s.shadowMatcher, l)
 	if err != nil {
 		return err
 	}
@@ -176,40 +176,40 @@ func (f *Filter) compile(s sources, l layer) error {
 		if f.Enforced, err = enforced.compile(); err != nil {
 			return err
 		}
-		f.EnforcedAudit, f.EnforcedPolicies = enforced.audit, enforced.names()
-		f.hintAlways, f.hintOnMatch = !enforced.tree && enforced.action == authz.Log, enforced.logs
+		f.EnforcedAudit, f.EnforcedPolicies = enforced.audit, enforced.policyNames()
+		f.logHintAlways, f.logHintOnMatch = !enforced.isTree && enforced.action == authz.Log, enforced.hasLogAction
 	}
 	if shadow != nil {
 		if f.Shadow, err = shadow.compile(); err != nil {
 			return err
 		}
-		f.ShadowAudit, f.ShadowPolicies = shadow.audit, shadow.names()
+		f.ShadowAudit, f.ShadowPolicies = shadow.audit, shadow.policyNames()
 	}
 	return nil
 }
 
 // translate returns what the filter's rules or its tree say, nil when there are none. As in Envoy, a tree takes the place of
 // rules.
-func (f *Filter) translate(prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l layer) (*translation, error) {
+func (f *Filter) translateSource(prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l filterLayer) (*translation, error) {
 	if tree != nil {
 		if rules != nil {
 			f.Notes = append(f.Notes, prefix+"rules: ignored because "+prefix+"matcher is set")
 		}
 		t, err := translateTree(tree, l)
-		return t, at(prefix+"matcher", err)
+		return t, wrapField(prefix+"matcher", err)
 	}
 	if rules == nil {
 		return nil, nil
 	}
-	t, err := translate(rules, l)
+	t, err := translateRules(rules, l)
 	if err != nil {
-		return nil, at(prefix+"rules", err)
+		return nil, wrapField(prefix+"rules", err)
 	}
-	f.noteAudit(prefix+"rules.audit_logging_options", t.audit)
+	f.addAuditNotes(prefix+"rules.audit_logging_options", t.audit)
 	return t, nil
 }
 
-func (f *Filter) noteAudit(field string, a *Audit) {
+func (f *Filter) addAuditNotes(field string, a *Audit) {
 	if a == nil {
 		return
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func parse[M proto.Message](t testing.TB, m M, json string) M {
+func parseJSON[M proto.Message](t testing.TB, m M, json string) M {
 	t.Helper()
 	if err := protojson.Unmarshal([]byte(json), m); err != nil {
 		t.Fatal(err)
@@ -28,7 +28,7 @@ func parse[M proto.Message](t testing.TB, m M, json string) M {
 
 // istiod sends the prefix even where there are no shadow rules.
 func TestFromHTTP(t *testing.T) {
-	f, err := FromHTTP(parse(t, &httpv3.RBAC{}, `{
+	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"rules": {"policies": {"ns[default]-policy[allow-get]-rule[0]": {
 			"permissions": [{"and_rules": {"rules": [{"or_rules": {"rules": [{"header": {"name": ":method", "string_match": {"exact": "GET"}}}]}}]}}],
 			"principals": [{"and_ids": {"ids": [{"any": true}]}}]}}},
@@ -50,8 +50,8 @@ func TestFromHTTP(t *testing.T) {
 }
 
 // A CUSTOM policy is a shadow set whose result ext_authz waits for.
-func TestShadow(t *testing.T) {
-	f, err := FromHTTP(parse(t, &httpv3.RBAC{}, `{
+func TestShadowRules(t *testing.T) {
+	f, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{
 		"shadow_rules": {"action": "DENY", "policies": {"istio-ext-authz-opa-ns[a]-policy[b]-rule[1]": {
 			"permissions": [{"url_path": {"path": {"prefix": "/checked"}}}], "principals": [{"any": true}]}}},
 		"shadow_rules_stat_prefix": "istio_ext_authz_", "rules_stat_prefix": "r_", "track_per_rule_stats": true}`))
@@ -76,8 +76,8 @@ func TestShadow(t *testing.T) {
 	}
 }
 
-func TestPerRoute(t *testing.T) {
-	filter, err := FromHTTP(parse(t, &httpv3.RBAC{}, `{"rules": {}, "rules_stat_prefix": "r_", "shadow_rules_stat_prefix": "s_"}`))
+func TestFromHTTPPerRoute(t *testing.T) {
+	filter, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": {}, "rules_stat_prefix": "r_", "shadow_rules_stat_prefix": "s_"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +88,7 @@ func TestPerRoute(t *testing.T) {
 	if off.Enforced != nil || off.Shadow != nil {
 		t.Error("an override without rbac must enforce nothing")
 	}
-	own, err := FromHTTPPerRoute(filter, parse(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
+	own, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac": {"rules": {"action": "DENY"}, "rules_stat_prefix": "own_"}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -99,20 +99,20 @@ func TestPerRoute(t *testing.T) {
 		t.Errorf("the filter's prefix is not kept: %+v", off)
 	}
 	newer := &httpv3.RBACPerRoute{}
-	newer.ProtoReflect().SetUnknown(newField)
-	if err := errOf(FromHTTPPerRoute(filter, newer)); !isAboutNewField(err) {
+	newer.ProtoReflect().SetUnknown(unknownFieldBytes)
+	if err := errorIfNoFilter(FromHTTPPerRoute(filter, newer)); !isUnknownFieldError(err) {
 		t.Errorf("an override with a field that is not known: %v", err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
 	want := "rbac.matcher.matcher_tree.input: not supported (extension type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput)"
-	if _, err := FromHTTPPerRoute(filter, parse(t, &httpv3.RBACPerRoute{}, ports)); err == nil || err.Error() != want {
+	if _, err := FromHTTPPerRoute(filter, parseJSON(t, &httpv3.RBACPerRoute{}, ports)); err == nil || err.Error() != want {
 		t.Error(err)
 	}
 }
 
 func TestFromNetwork(t *testing.T) {
-	f, err := FromNetwork(parse(t, &networkv3.RBAC{}, `{"rules": {}, "stat_prefix": "tcp.", "shadow_rules_stat_prefix": "istio_dry_run_allow_", "delay_deny": "1.5s"}`))
+	f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"rules": {}, "stat_prefix": "tcp.", "shadow_rules_stat_prefix": "istio_dry_run_allow_", "delay_deny": "1.5s"}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,29 +123,29 @@ func TestFromNetwork(t *testing.T) {
 	if f.StatPrefix != "tcp." || f.DelayDeny != 1500*time.Millisecond || f.ShadowKeys.Policy != "istio_dry_run_allow_shadow_effective_policy_id" {
 		t.Errorf("%+v", f)
 	}
-	if f, err := FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+	if f, err := FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "tcp."}`)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("absent rules: %v", err)
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestNetworkFilterRejectsUnsupportedConfig(t *testing.T) {
 	const anyone = `"principals": [{"any": true}]`
 	const header = `{"policies": {"p": {"permissions": [{"not_rule": {"header": {"name": "a"}}}], ` + anyone + `}}}`
 	for name, err := range map[string]error{
-		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
-		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
-		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
+		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
+		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
+		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errorIfNoFilter(FromNetwork(parseJSON(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
 			t.Errorf("%v, want %s", err, name)
 		}
 	}
-	if _, err := FromHTTP(parse(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
+	if _, err := FromHTTP(parseJSON(t, &httpv3.RBAC{}, `{"rules": `+header+`}`)); err != nil {
 		t.Errorf("the HTTP filter takes header rules: %v", err)
 	}
 }
 
-func errOf(f *Filter, err error) error {
+func errorIfNoFilter(f *Filter, err error) error {
 	if f != nil {
 		return nil // an error must not come with a filter that could be used by mistake
 	}
@@ -153,8 +153,8 @@ func errOf(f *Filter, err error) error {
 }
 
 // A field of a newer API may be a condition. It is found however deep it is, also inside extensions.
-func TestUnknownFields(t *testing.T) {
-	rules := parse(t, &rbacv3.RBAC{}, `{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
+func TestUnknownFieldsAreRejected(t *testing.T) {
+	rules := parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {"permissions": [{"any": true}], "principals": [{"and_ids": {"ids": [
 		{"filter_state": {"key": "k", "string_match": {"exact": "x"}}}]}}]}}}`)
 	if _, err := Compile(rules); err != nil {
 		t.Fatal(err)
@@ -166,7 +166,7 @@ func TestUnknownFields(t *testing.T) {
 		t.Error(err)
 	}
 
-	rules = parse(t, &rbacv3.RBAC{}, `{"policies": {"p": {"principals": [{"any": true}], "permissions": [{"uri_template": {"name": "t", "typed_config": {
+	rules = parseJSON(t, &rbacv3.RBAC{}, `{"policies": {"p": {"principals": [{"any": true}], "permissions": [{"uri_template": {"name": "t", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "/a"}}}]}}}`)
 	config := rules.Policies["p"].Permissions[0].GetUriTemplate().GetTypedConfig()
 	config.Value = protowire.AppendVarint(protowire.AppendTag(config.Value, 9, protowire.VarintType), 1)
@@ -176,7 +176,7 @@ func TestUnknownFields(t *testing.T) {
 }
 
 // One bad policy among thousands, which are compiled on all processors, is no less of a mistake.
-func TestOneBadPolicyOfMany(t *testing.T) {
+func TestParallelCompileReportsInvalidPolicy(t *testing.T) {
 	rules := &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	any := []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}
 	for i := range 3000 {
@@ -185,7 +185,7 @@ func TestOneBadPolicyOfMany(t *testing.T) {
 	if _, err := Compile(rules); err != nil {
 		t.Fatal(err)
 	}
-	rules.Policies["p2"] = parse(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
+	rules.Policies["p2"] = parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"safe_regex": {"regex": "("}}}}], "principals": [{"any": true}]}`)
 	if set, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `"p2"`) {
 		t.Errorf("%v, %v", set, err)
 	}
@@ -208,7 +208,7 @@ func TestAbsentRules(t *testing.T) {
 }
 
 // A denied connection is held for any time that is one, or not at all.
-func TestDelayOfADenial(t *testing.T) {
+func TestDelayDenyValidation(t *testing.T) {
 	for delay, ok := range map[*durationpb.Duration]bool{{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false} {
 		if _, err := FromNetwork(&networkv3.RBAC{StatPrefix: "tcp.", DelayDeny: delay}); (err == nil) != ok {
 			t.Errorf("%v: %v", delay, err)
@@ -217,11 +217,11 @@ func TestDelayOfADenial(t *testing.T) {
 }
 
 // The names of a tree's actions are sorted, each once. The denial of a client without a certificate has none.
-func TestNamesOfATree(t *testing.T) {
+func TestMatcherTreePolicyNames(t *testing.T) {
 	named := func(name string) string {
 		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
 	}
-	f, err := treeFilter(t, lookupBy(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
+	f, err := compileTreeFilter(t, matcherTreeYAML(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
 		`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -232,10 +232,10 @@ func TestNamesOfATree(t *testing.T) {
 }
 
 // What is found only when the rules are compiled to decide with is an error too, in shadow rules as well.
-func TestRulesThatDoNotCompile(t *testing.T) {
-	nameless := allowIf(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
+func TestPolicySetCompileErrorsAreReturned(t *testing.T) {
+	nameless := allowIfYAML(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
+		if err := errorIfNoFilter(compileBlock(t, fixtureBlock{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

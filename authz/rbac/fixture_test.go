@@ -37,45 +37,45 @@ func runFixture(t *testing.T, text string) string {
 	t.Helper()
 	var out strings.Builder
 	var f *Filter
-	for _, b := range blocks(text) {
-		out.WriteString(b.head + indent(b.body, "  "))
+	for _, b := range splitBlocks(text) {
+		out.WriteString(b.heading + indentLines(b.body, "  "))
 		switch {
 		case b.isConfig():
 			var err error
 			if f, err = compileBlock(t, b); err != nil {
-				fmt.Fprintf(&out, "=> error: %v\n", spaces(err.Error()))
+				fmt.Fprintf(&out, "=> error: %v\n", normalizeSpaces(err.Error()))
 				continue
 			}
-			out.WriteString(about(f))
-		case strings.HasPrefix(b.head, "request:"):
+			out.WriteString(formatFilterSettings(f))
+		case strings.HasPrefix(b.heading, "request:"):
 			if f == nil {
-				t.Fatalf("%s comes after an error", b.head)
+				t.Fatalf("%s comes after an error", b.heading)
 			}
-			out.WriteString("=> " + indent(filterOutcome(t, f, parseRequest(t, b.body)), "   ")[3:])
+			out.WriteString("=> " + indentLines(formatFilterOutcome(t, f, parseRequest(t, b.body)), "   ")[3:])
 		}
 	}
 	return out.String()
 }
 
 // block is a line of a fixture, with the indented lines that follow it. Blocks of prose have no body.
-type block struct{ head, body string }
+type fixtureBlock struct{ heading, body string }
 
-func (b block) isConfig() bool {
-	return b.head == "rules:\n" || b.head == "http filter:\n" || b.head == "network filter:\n"
+func (b fixtureBlock) isConfig() bool {
+	return b.heading == "rules:\n" || b.heading == "http filter:\n" || b.heading == "network filter:\n"
 }
 
 // blocks splits a fixture, and leaves its "=>" blocks out.
-func blocks(text string) []block {
-	var all []block
+func splitBlocks(text string) []fixtureBlock {
+	var all []fixtureBlock
 	lines := strings.SplitAfter(text, "\n")
 	for i := 0; i < len(lines); {
-		b := block{head: lines[i]}
+		b := fixtureBlock{heading: lines[i]}
 		i++
-		prose := !b.isConfig() && !strings.HasPrefix(b.head, "request:") && !strings.HasPrefix(b.head, "=>")
+		prose := !b.isConfig() && !strings.HasPrefix(b.heading, "request:") && !strings.HasPrefix(b.heading, "=>")
 		for ; !prose && i < len(lines) && strings.HasPrefix(lines[i], "  "); i++ {
 			b.body += strings.TrimPrefix(lines[i], "  ")
 		}
-		if !strings.HasPrefix(b.head, "=>") {
+		if !strings.HasPrefix(b.heading, "=>") {
 			all = append(all, b)
 		}
 	}
@@ -83,17 +83,17 @@ func blocks(text string) []block {
 }
 
 // anyType finds the type of an Any without the part before its slash, which fixtures leave out.
-var anyType = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
+var shortTypeURLRegexp = regexp.MustCompile(`"@type": (envoy|xds|google)\.`)
 
 // parseBlock returns the message of a block.
-func parseBlock(t testing.TB, b block) proto.Message {
+func parseBlock(t testing.TB, b fixtureBlock) proto.Message {
 	t.Helper()
-	json, err := yaml.YAMLToJSON([]byte(anyType.ReplaceAllString(b.body, `"@type": type.googleapis.com/$1.`)))
+	json, err := yaml.YAMLToJSON([]byte(shortTypeURLRegexp.ReplaceAllString(b.body, `"@type": type.googleapis.com/$1.`)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	var m proto.Message
-	switch b.head {
+	switch b.heading {
 	case "rules:\n":
 		m = &rbacv3.RBAC{}
 	case "http filter:\n":
@@ -110,7 +110,7 @@ func parseBlock(t testing.TB, b block) proto.Message {
 	return m
 }
 
-func compileBlock(t testing.TB, b block) (*Filter, error) {
+func compileBlock(t testing.TB, b fixtureBlock) (*Filter, error) {
 	t.Helper()
 	return compileMessage(parseBlock(t, b))
 }
@@ -132,7 +132,7 @@ func compileMessage(m proto.Message) (*Filter, error) {
 }
 
 // about says what a filter has besides rules.
-func about(f *Filter) string {
+func formatFilterSettings(f *Filter) string {
 	var b strings.Builder
 	for _, note := range f.Notes {
 		fmt.Fprintf(&b, "=> note: %s\n", note)
@@ -152,11 +152,11 @@ func about(f *Filter) string {
 }
 
 // filterOutcome is what comes of a request, and which of it goes elsewhere.
-func filterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
+func formatFilterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
 	t.Helper()
 	var b strings.Builder
 	if f.Shadow != nil {
-		fmt.Fprintf(&b, "shadow: %s", outcome(t, f.Shadow, r))
+		fmt.Fprintf(&b, "shadow: %s", formatDecision(t, f.Shadow, r))
 		if d := f.Shadow.Decide(r); f.ShadowAudit.Wants(d) {
 			b.WriteString("shadow audit\n")
 		}
@@ -164,7 +164,7 @@ func filterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
 	if f.Enforced == nil {
 		return b.String()
 	}
-	b.WriteString(outcome(t, f.Enforced, r))
+	b.WriteString(formatDecision(t, f.Enforced, r))
 	d := f.Enforced.Decide(r)
 	if f.EnforcedAudit.Wants(d) {
 		b.WriteString("audit\n")
@@ -176,9 +176,9 @@ func filterOutcome(t *testing.T, f *Filter, r *authz.Request) string {
 }
 
 // spaces undoes the no-break spaces that protobuf's error messages sometimes hold.
-func spaces(s string) string { return strings.ReplaceAll(s, "\u00a0", " ") }
+func normalizeSpaces(s string) string { return strings.ReplaceAll(s, "\u00a0", " ") }
 
-func outcome(t *testing.T, set *authz.PolicySet, r *authz.Request) string {
+func formatDecision(t *testing.T, set *authz.PolicySet, r *authz.Request) string {
 	t.Helper()
 	d, x := set.Decide(r), set.Explain(r)
 	if d != x.Decision {
@@ -191,7 +191,7 @@ func outcome(t *testing.T, set *authz.PolicySet, r *authz.Request) string {
 	return s
 }
 
-func indent(s, by string) string {
+func indentLines(s, by string) string {
 	var b strings.Builder
 	for line := range strings.Lines(s) {
 		b.WriteString(by + line)
@@ -218,16 +218,16 @@ func parseRequest(t testing.TB, text string) *authz.Request {
 	if err := yaml.UnmarshalStrict([]byte(text), &y); err != nil {
 		t.Fatal(err)
 	}
-	state := testState(y.FilterState)
+	state := testFilterState(y.FilterState)
 	if y.Principal != "" {
-		state = testState{authz.PeerPrincipal: y.Principal}
+		state = testFilterState{authz.PeerPrincipal: y.Principal}
 	}
 	r := &authz.Request{
 		HTTP:   y.Method != "" || y.Path != "" || y.Authority != "" || y.Headers != nil,
 		Method: y.Method, Scheme: y.Scheme, Authority: y.Authority, Path: y.Path,
 		Headers: newHeaders(t, y.Headers), FilterState: state, Peer: y.Peer, ServerName: y.SNI,
-		SourceIP: addr(t, y.Source), DirectRemoteIP: addr(t, y.Direct), RemoteIP: addr(t, y.Remote),
-		Metadata: testMetadata{authz.DynamicMetadata: structs(t, y.Metadata), authz.RouteMetadata: structs(t, y.RouteMetadata)},
+		SourceIP: parseOptionalAddr(t, y.Source), DirectRemoteIP: parseOptionalAddr(t, y.Direct), RemoteIP: parseOptionalAddr(t, y.Remote),
+		Metadata: testMetadata{authz.DynamicMetadata: toStructs(t, y.Metadata), authz.RouteMetadata: toStructs(t, y.RouteMetadata)},
 	}
 	if y.Destination != "" {
 		r.Destination = netip.MustParseAddrPort(y.Destination)
@@ -235,7 +235,7 @@ func parseRequest(t testing.TB, text string) *authz.Request {
 	return r
 }
 
-func addr(t testing.TB, s string) netip.Addr {
+func parseOptionalAddr(t testing.TB, s string) netip.Addr {
 	if s == "" {
 		return netip.Addr{}
 	}
@@ -246,7 +246,7 @@ func addr(t testing.TB, s string) netip.Addr {
 	return a
 }
 
-func structs(t testing.TB, all map[string]map[string]any) map[string]*structpb.Struct {
+func toStructs(t testing.TB, all map[string]map[string]any) map[string]*structpb.Struct {
 	m := map[string]*structpb.Struct{}
 	for filter, fields := range all {
 		s, err := structpb.NewStruct(fields)
@@ -258,9 +258,9 @@ func structs(t testing.TB, all map[string]map[string]any) map[string]*structpb.S
 	return m
 }
 
-type testState map[string]string
+type testFilterState map[string]string
 
-func (s testState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
+func (s testFilterState) FilterState(key string) (string, bool) { v, ok := s[key]; return v, ok }
 
 type testMetadata [2]map[string]*structpb.Struct
 

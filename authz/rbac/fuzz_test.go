@@ -27,7 +27,7 @@ func FuzzCompile(f *testing.F) {
 		if err != nil {
 			f.Fatal(err)
 		}
-		for _, b := range blocks(string(text)) {
+		for _, b := range splitBlocks(string(text)) {
 			if !b.isConfig() {
 				continue
 			}
@@ -36,7 +36,7 @@ func FuzzCompile(f *testing.F) {
 			if err != nil {
 				f.Fatal(err)
 			}
-			f.Add(kinds[m.ProtoReflect().Descriptor().FullName()], wire, "GET", "/admin?x", "admin", "spiffe://cluster.local/ns/shop/sa/web")
+			f.Add(fuzzMessageKinds[m.ProtoReflect().Descriptor().FullName()], wire, "GET", "/admin?x", "admin", "spiffe://cluster.local/ns/shop/sa/web")
 		}
 	}
 	f.Fuzz(func(t *testing.T, kind uint8, wire []byte, method, path, header, principal string) {
@@ -57,7 +57,7 @@ func FuzzCompile(f *testing.F) {
 		r := &authz.Request{
 			HTTP: true, Method: method, Path: path, Authority: "h",
 			Headers:     testHeaders{"x-role": strings.SplitN(header, "|", 3)},
-			FilterState: testState{authz.PeerPrincipal: principal},
+			FilterState: testFilterState{authz.PeerPrincipal: principal},
 		}
 		for _, set := range []*authz.PolicySet{filter.Enforced, filter.Shadow} {
 			d, x := set.Decide(r), set.Explain(r)
@@ -72,6 +72,6 @@ func FuzzCompile(f *testing.F) {
 }
 
 // kinds are the messages that FuzzCompile makes.
-var kinds = map[protoreflect.FullName]uint8{
+var fuzzMessageKinds = map[protoreflect.FullName]uint8{
 	"envoy.config.rbac.v3.RBAC": 0, "envoy.extensions.filters.http.rbac.v3.RBAC": 1, "envoy.extensions.filters.network.rbac.v3.RBAC": 2,
 }

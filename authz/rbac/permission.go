@@ -12,69 +12,69 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func permission(p *rbacv3.Permission, l layer) (authz.Clause, error) {
+func translatePermission(p *rbacv3.Permission, l filterLayer) (authz.Clause, error) {
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
-		parts, err := each("and_rules.rules", rule.AndRules.GetRules(), l, permission)
+		parts, err := translateList("and_rules.rules", rule.AndRules.GetRules(), l, translatePermission)
 		return authz.And(parts), err
 	case *rbacv3.Permission_OrRules:
-		parts, err := each("or_rules.rules", rule.OrRules.GetRules(), l, permission)
+		parts, err := translateList("or_rules.rules", rule.OrRules.GetRules(), l, translatePermission)
 		return authz.Or(parts), err
 	case *rbacv3.Permission_NotRule:
-		inner, err := permission(rule.NotRule, l)
-		return &authz.Not{Clause: inner}, at("not_rule", err)
+		inner, err := translatePermission(rule.NotRule, l)
+		return &authz.Not{Clause: inner}, wrapField("not_rule", err)
 	case *rbacv3.Permission_Any:
-		return always(rule.Any)
+		return translateAny(rule.Any)
 	case *rbacv3.Permission_Header:
-		return in("header", l, rule.Header, header)
+		return translateHTTPOnly("header", l, rule.Header, translateHeaderMatcher)
 	case *rbacv3.Permission_UrlPath:
-		c, err := urlPath(rule.UrlPath)
-		return c, at("url_path", err)
+		c, err := translatePathMatcher(rule.UrlPath)
+		return c, wrapField("url_path", err)
 	case *rbacv3.Permission_UriTemplate:
-		c, err := uriTemplate(rule.UriTemplate)
-		return c, at("uri_template", err)
+		c, err := translateURITemplate(rule.UriTemplate)
+		return c, wrapField("uri_template", err)
 	case *rbacv3.Permission_DestinationIp:
-		c, err := ip(authz.DestinationIP, rule.DestinationIp)
-		return c, at("destination_ip", err)
+		c, err := translateIPRange(authz.DestinationIP, rule.DestinationIp)
+		return c, wrapField("destination_ip", err)
 	case *rbacv3.Permission_DestinationPort:
 		return &authz.DestinationPort{From: rule.DestinationPort, To: rule.DestinationPort + 1}, nil
 	case *rbacv3.Permission_DestinationPortRange:
-		c, err := portRange(rule.DestinationPortRange)
-		return c, at("destination_port_range", err)
+		c, err := translatePortRange(rule.DestinationPortRange)
+		return c, wrapField("destination_port_range", err)
 	case *rbacv3.Permission_RequestedServerName:
-		pattern, err := stringMatch(rule.RequestedServerName)
-		return &authz.ServerName{Pattern: pattern}, at("requested_server_name", err)
+		pattern, err := translateStringMatcher(rule.RequestedServerName)
+		return &authz.ServerName{Pattern: pattern}, wrapField("requested_server_name", err)
 	case *rbacv3.Permission_Metadata:
-		c, err := metadata(rule.Metadata, authz.DynamicMetadata)
-		return c, at("metadata", err)
+		c, err := translateMetadataMatcher(rule.Metadata, authz.DynamicMetadata)
+		return c, wrapField("metadata", err)
 	case *rbacv3.Permission_SourcedMetadata:
-		c, err := sourcedMetadata(rule.SourcedMetadata)
-		return c, at("sourced_metadata", err)
+		c, err := translateSourcedMetadata(rule.SourcedMetadata)
+		return c, wrapField("sourced_metadata", err)
 	case *rbacv3.Permission_Matcher:
 		// There is one such extension, upstream_ip_port, which asks for an endpoint before one is chosen.
-		return nil, notSupported("matcher", "extension "+rule.Matcher.GetTypedConfig().GetTypeUrl())
+		return nil, unsupportedFieldError("matcher", "extension "+rule.Matcher.GetTypedConfig().GetTypeUrl())
 	}
 	return nil, errors.New("rule: missing or unsupported type")
 }
 
-func always(set bool) (authz.Clause, error) {
+func translateAny(set bool) (authz.Clause, error) {
 	if !set {
-		return nil, at("any", errors.New("must be true"))
+		return nil, wrapField("any", errors.New("must be true"))
 	}
 	return authz.Always{}, nil
 }
 
 // in compiles a rule about HTTP headers, which a network filter must not have: Envoy refuses it too.
-func in[M any](field string, l layer, m M, compile func(M) (authz.Clause, error)) (authz.Clause, error) {
-	if l == network {
-		return nil, notSupported(field, "headers are not available in a network filter")
+func translateHTTPOnly[M any](field string, l filterLayer, m M, compile func(M) (authz.Clause, error)) (authz.Clause, error) {
+	if l == networkLayer {
+		return nil, unsupportedFieldError(field, "headers are not available in a network filter")
 	}
 	c, err := compile(m)
-	return c, at(field, err)
+	return c, wrapField(field, err)
 }
 
 // portRange reads a half-open range with Envoy's bounds.
-func portRange(r *typev3.Int32Range) (authz.Clause, error) {
+func translatePortRange(r *typev3.Int32Range) (authz.Clause, error) {
 	from, to := r.GetStart(), r.GetEnd()
 	if from < 0 || to > 65536 || from >= to {
 		return nil, fmt.Errorf("invalid port range [%d, %d)", from, to)
@@ -82,12 +82,12 @@ func portRange(r *typev3.Int32Range) (authz.Clause, error) {
 	return &authz.DestinationPort{From: uint32(from), To: uint32(to)}, nil
 }
 
-func uriTemplate(ext *corev3.TypedExtensionConfig) (authz.Clause, error) {
+func translateURITemplate(ext *corev3.TypedExtensionConfig) (authz.Clause, error) {
 	var config uritemplatev3.UriTemplateMatchConfig
 	if !ext.GetTypedConfig().MessageIs(&config) {
-		return nil, unknownExtension(ext.GetTypedConfig())
+		return nil, unknownExtensionError(ext.GetTypedConfig())
 	}
-	if err := unpack(ext.GetTypedConfig(), &config); err != nil {
+	if err := unpackExtension(ext.GetTypedConfig(), &config); err != nil {
 		return nil, err
 	}
 	t, err := authz.ParseTemplate(config.GetPathTemplate())

@@ -14,63 +14,63 @@ import (
 )
 
 // custom appends the rules of the two custom matchers that Envoy has for HTTP: ranges of addresses, and domains.
-func (t *tree) custom(config *anypb.Any, in *input, path []authz.Clause, depth int) error {
+func (t *treeFlattener) addCustomMatcher(config *anypb.Any, in *matcherInput, path []authz.Clause, depth int) error {
 	var ranges matcherv3.IPMatcher
 	var domains matcherv3.ServerNameMatcher
 	switch {
 	case config.MessageIs(&ranges):
-		if err := unpack(config, &ranges); err != nil {
+		if err := unpackExtension(config, &ranges); err != nil {
 			return err
 		}
-		return t.ranges(&ranges, in, path, depth)
+		return t.addIPMatcher(&ranges, in, path, depth)
 	case config.MessageIs(&domains):
-		if err := unpack(config, &domains); err != nil {
+		if err := unpackExtension(config, &domains); err != nil {
 			return err
 		}
-		return t.domains(&domains, in, path, depth)
+		return t.addServerNameMatcher(&domains, in, path, depth)
 	}
-	return unknownExtension(config)
+	return unknownExtensionError(config)
 }
 
 // addressRange is one range of an IPMatcher, and the branch that it leads to.
 type addressRange struct {
-	prefix netip.Prefix
-	length uint32 // as written, which may be longer than the address has bits
-	branch int
+	prefix      netip.Prefix
+	prefixLen   uint32 // as written, which may be longer than the address has bits
+	branchIndex int
 }
 
 // ranges appends the rules of an IPMatcher: the longest range first, of equally long ones the first. One that is exclusive
 // counts only if it is the first that the address lies in.
-func (t *tree) ranges(m *matcherv3.IPMatcher, in *input, path []authz.Clause, depth int) error {
+func (t *treeFlattener) addIPMatcher(m *matcherv3.IPMatcher, in *matcherInput, path []authz.Clause, depth int) error {
 	var all []addressRange
 	for i, rm := range m.GetRangeMatchers() {
 		for j, r := range rm.GetRanges() {
-			prefix, err := cidr(r.GetAddressPrefix(), r.GetPrefixLen())
+			prefix, err := parseCIDR(r.GetAddressPrefix(), r.GetPrefixLen())
 			if err != nil {
-				return at(fmt.Sprintf("range_matchers[%d].ranges[%d]", i, j), err)
+				return wrapField(fmt.Sprintf("range_matchers[%d].ranges[%d]", i, j), err)
 			}
 			all = append(all, addressRange{prefix, r.GetPrefixLen().GetValue(), i})
 		}
 	}
-	slices.SortStableFunc(all, func(a, b addressRange) int { return int(b.length) - int(a.length) })
+	slices.SortStableFunc(all, func(a, b addressRange) int { return int(b.prefixLen) - int(a.prefixLen) })
 	for k, r := range all {
-		guard := with(path, in.within(r.prefix))
-		if m.GetRangeMatchers()[r.branch].GetExclusive() {
-			if before := overlapping(all[:k], r.prefix); before != nil {
-				guard = append(guard, &authz.Not{Clause: in.within(before...)})
+		guard := extendPath(path, in.matchRanges(r.prefix))
+		if m.GetRangeMatchers()[r.branchIndex].GetExclusive() {
+			if before := overlappingRanges(all[:k], r.prefix); before != nil {
+				guard = append(guard, &authz.Not{Clause: in.matchRanges(before...)})
 			}
 		}
-		if err := t.onMatch(m.GetRangeMatchers()[r.branch].GetOnMatch(), guard, depth); err != nil {
-			return at(fmt.Sprintf("range_matchers[%d].on_match", r.branch), err)
+		if err := t.addOnMatch(m.GetRangeMatchers()[r.branchIndex].GetOnMatch(), guard, depth); err != nil {
+			return wrapField(fmt.Sprintf("range_matchers[%d].on_match", r.branchIndex), err)
 		}
 	}
 	return nil
 }
 
-func overlapping(all []addressRange, with netip.Prefix) []netip.Prefix {
+func overlappingRanges(all []addressRange, target netip.Prefix) []netip.Prefix {
 	var some []netip.Prefix
 	for _, r := range all {
-		if r.prefix.Overlaps(with) {
+		if r.prefix.Overlaps(target) {
 			some = append(some, r.prefix)
 		}
 	}
@@ -79,16 +79,16 @@ func overlapping(all []addressRange, with netip.Prefix) []netip.Prefix {
 
 // domains appends the rules of a ServerNameMatcher: exact names, then the longest *.suffix, then "*", which is any name but the
 // empty one. Letters are compared with their case, as Envoy 1.40 does.
-func (t *tree) domains(m *matcherv3.ServerNameMatcher, in *input, path []authz.Clause, depth int) error {
+func (t *treeFlattener) addServerNameMatcher(m *matcherv3.ServerNameMatcher, in *matcherInput, path []authz.Clause, depth int) error {
 	branch := map[string]int{}
 	var names []string
 	for i, dm := range m.GetDomainMatchers() {
 		for _, domain := range dm.GetDomains() {
-			if err := domainForm(domain); err != nil {
-				return at(fmt.Sprintf("domain_matchers[%d].domains", i), err)
+			if err := validateDomain(domain); err != nil {
+				return wrapField(fmt.Sprintf("domain_matchers[%d].domains", i), err)
 			}
 			if _, ok := branch[domain]; ok {
-				return at(fmt.Sprintf("domain_matchers[%d].domains", i), fmt.Errorf("duplicate domain %q", domain))
+				return wrapField(fmt.Sprintf("domain_matchers[%d].domains", i), fmt.Errorf("duplicate domain %q", domain))
 			}
 			branch[domain] = i
 			names = append(names, domain)
@@ -104,21 +104,21 @@ func (t *tree) domains(m *matcherv3.ServerNameMatcher, in *input, path []authz.C
 		return len(b) - len(a)
 	})
 	for _, name := range names {
-		guard := with(path, in.is(name))
+		guard := extendPath(path, in.matchExact(name))
 		if suffix, ok := strings.CutPrefix(name, "*"); ok {
-			guard = with(path, in.text(authz.Suffix(suffix)))
+			guard = extendPath(path, in.matchPattern(authz.Suffix(suffix)))
 			if suffix == "" {
-				guard = append(guard, &authz.Not{Clause: in.is("")})
+				guard = append(guard, &authz.Not{Clause: in.matchExact("")})
 			}
 		}
-		if err := t.onMatch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
-			return at(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
+		if err := t.addOnMatch(m.GetDomainMatchers()[branch[name]].GetOnMatch(), guard, depth); err != nil {
+			return wrapField(fmt.Sprintf("domain_matchers[%d].on_match", branch[name]), err)
 		}
 	}
 	return nil
 }
 
-func domainForm(domain string) error {
+func validateDomain(domain string) error {
 	name, _ := strings.CutPrefix(domain, "*.")
 	switch {
 	case domain == "":

@@ -16,137 +16,137 @@ import (
 
 // predicate is a condition of a matcher tree. In Envoy it has three results: yes, no, and that there is no data to tell by,
 // which ends the whole search.
-type predicate struct {
-	holds   authz.Clause
-	unknown authz.Clause // when there is no data; nil: never
+type treePredicate struct {
+	matches     authz.Clause
+	unavailable authz.Clause // when there is no data; nil: never
 }
 
 // predicate translates a condition. As in Envoy, an "and" ends at the first part that does not hold or has no data; an "or"
 // has no data only if no part holds.
-func (t *tree) predicate(m *matcherv3.Matcher_MatcherList_Predicate) (predicate, error) {
+func (t *treeFlattener) translatePredicate(m *matcherv3.Matcher_MatcherList_Predicate) (treePredicate, error) {
 	switch kind := m.GetMatchType().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_:
-		p, err := t.single(kind.SinglePredicate)
-		return p, at("single_predicate", err)
+		p, err := t.translateSinglePredicate(kind.SinglePredicate)
+		return p, wrapField("single_predicate", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_AndMatcher:
-		parts, err := t.predicates(kind.AndMatcher)
-		return allOf(parts), at("and_matcher", err)
+		parts, err := t.translatePredicates(kind.AndMatcher)
+		return andPredicate(parts), wrapField("and_matcher", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_OrMatcher:
-		parts, err := t.predicates(kind.OrMatcher)
-		return anyOf(parts), at("or_matcher", err)
+		parts, err := t.translatePredicates(kind.OrMatcher)
+		return orPredicate(parts), wrapField("or_matcher", err)
 	case *matcherv3.Matcher_MatcherList_Predicate_NotMatcher:
-		p, err := t.predicate(kind.NotMatcher)
-		return not(p), at("not_matcher", err)
+		p, err := t.translatePredicate(kind.NotMatcher)
+		return notPredicate(p), wrapField("not_matcher", err)
 	}
-	return predicate{}, errors.New("match_type: missing or unsupported type")
+	return treePredicate{}, errors.New("match_type: missing or unsupported type")
 }
 
-func (t *tree) predicates(m *matcherv3.Matcher_MatcherList_Predicate_PredicateList) ([]predicate, error) {
-	var parts []predicate
+func (t *treeFlattener) translatePredicates(m *matcherv3.Matcher_MatcherList_Predicate_PredicateList) ([]treePredicate, error) {
+	var parts []treePredicate
 	for i, one := range m.GetPredicate() {
-		p, err := t.predicate(one)
+		p, err := t.translatePredicate(one)
 		if err != nil {
-			return nil, at(fmt.Sprintf("predicate[%d]", i), err)
+			return nil, wrapField(fmt.Sprintf("predicate[%d]", i), err)
 		}
 		parts = append(parts, p)
 	}
 	return parts, nil
 }
 
-func allOf(parts []predicate) predicate {
-	var holds authz.And
-	var unknown authz.Or
+func andPredicate(parts []treePredicate) treePredicate {
+	var matches authz.And
+	var unavailable authz.Or
 	for _, p := range parts {
-		if p.unknown != nil {
-			unknown = append(unknown, authz.And(with(holds, p.unknown)))
+		if p.unavailable != nil {
+			unavailable = append(unavailable, authz.And(extendPath(matches, p.unavailable)))
 		}
-		holds = append(holds, p.holds)
+		matches = append(matches, p.matches)
 	}
-	return orNever(holds, unknown)
+	return newTreePredicate(matches, unavailable)
 }
 
-func anyOf(parts []predicate) predicate {
-	var holds, unknown authz.Or
+func orPredicate(parts []treePredicate) treePredicate {
+	var matches, unavailable authz.Or
 	for _, p := range parts {
-		holds = append(holds, p.holds)
-		if p.unknown != nil {
-			unknown = append(unknown, p.unknown)
+		matches = append(matches, p.matches)
+		if p.unavailable != nil {
+			unavailable = append(unavailable, p.unavailable)
 		}
 	}
-	if unknown == nil {
-		return predicate{holds: holds}
+	if unavailable == nil {
+		return treePredicate{matches: matches}
 	}
-	return predicate{holds, authz.And{&authz.Not{Clause: holds}, unknown}}
+	return treePredicate{matches, authz.And{&authz.Not{Clause: matches}, unavailable}}
 }
 
-func not(p predicate) predicate {
-	holds := authz.Clause(&authz.Not{Clause: p.holds})
-	if p.unknown != nil {
-		holds = authz.And{holds, &authz.Not{Clause: p.unknown}}
+func notPredicate(p treePredicate) treePredicate {
+	matches := authz.Clause(&authz.Not{Clause: p.matches})
+	if p.unavailable != nil {
+		matches = authz.And{matches, &authz.Not{Clause: p.unavailable}}
 	}
-	return predicate{holds, p.unknown}
+	return treePredicate{matches, p.unavailable}
 }
 
-func orNever(holds authz.Clause, unknown authz.Or) predicate {
-	if len(unknown) == 0 {
-		return predicate{holds: holds}
+func newTreePredicate(matches authz.Clause, unavailable authz.Or) treePredicate {
+	if len(unavailable) == 0 {
+		return treePredicate{matches: matches}
 	}
-	return predicate{holds, unknown}
+	return treePredicate{matches, unavailable}
 }
 
 // single translates a test of one input.
-func (t *tree) single(m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate) (predicate, error) {
-	in, err := t.input(m.GetInput())
+func (t *treeFlattener) translateSinglePredicate(m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate) (treePredicate, error) {
+	in, err := t.translateInput(m.GetInput())
 	if err != nil {
-		return predicate{}, at("input", err)
+		return treePredicate{}, wrapField("input", err)
 	}
-	p := predicate{unknown: in.unknown}
+	p := treePredicate{unavailable: in.unavailable}
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
-		if in.text == nil { // Envoy takes it, and then it never matches
-			return predicate{}, at("value_match", fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
+		if in.matchPattern == nil { // Envoy takes it, and then it never matches
+			return treePredicate{}, wrapField("value_match", fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok && !test.ValueMatch.GetIgnoreCase() {
-			p.holds = in.is(exact.Exact)
+			p.matches = in.matchExact(exact.Exact)
 			return p, nil
 		}
-		pattern, err := treeString(test.ValueMatch)
+		pattern, err := translateXDSStringMatcher(test.ValueMatch)
 		if err != nil {
-			return predicate{}, at("value_match", err)
+			return treePredicate{}, wrapField("value_match", err)
 		}
-		p.holds = in.text(pattern)
+		p.matches = in.matchPattern(pattern)
 		return p, nil
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch:
-		p.holds, err = inputMatcher(test.CustomMatch.GetTypedConfig(), in)
-		return p, at("custom_match", err)
+		p.matches, err = translateInputMatcher(test.CustomMatch.GetTypedConfig(), in)
+		return p, wrapField("custom_match", err)
 	}
-	return predicate{}, errors.New("matcher: missing or unsupported type")
+	return treePredicate{}, errors.New("matcher: missing or unsupported type")
 }
 
 // inputMatcher translates the input matchers of Envoy that always say the same of the same request.
-func inputMatcher(config *anypb.Any, in *input) (authz.Clause, error) {
+func translateInputMatcher(config *anypb.Any, in *matcherInput) (authz.Clause, error) {
 	var addresses ipv3.Ip
 	var value metadatav3.Metadata
 	switch {
-	case config.MessageIs(&addresses) && in.text != nil: // its stat_prefix names a counter that nobody reads
-		if err := unpack(config, &addresses); err != nil {
+	case config.MessageIs(&addresses) && in.matchPattern != nil: // its stat_prefix names a counter that nobody reads
+		if err := unpackExtension(config, &addresses); err != nil {
 			return nil, err
 		}
-		ranges, err := cidrs(addresses.GetCidrRanges())
-		return in.within(ranges...), at("cidr_ranges", err)
-	case config.MessageIs(&value) && in.metadata != nil:
-		if err := unpack(config, &value); err != nil {
+		ranges, err := parseCIDRs(addresses.GetCidrRanges())
+		return in.matchRanges(ranges...), wrapField("cidr_ranges", err)
+	case config.MessageIs(&value) && in.matchMetadata != nil:
+		if err := unpackExtension(config, &value); err != nil {
 			return nil, err
 		}
-		return in.metadata(&value)
+		return in.matchMetadata(&value)
 	}
-	return nil, unknownExtension(config)
+	return nil, unknownExtensionError(config)
 }
 
-func cidrs(list []*envoycorev3.CidrRange) ([]netip.Prefix, error) {
+func parseCIDRs(list []*envoycorev3.CidrRange) ([]netip.Prefix, error) {
 	var ranges []netip.Prefix
 	for _, r := range list {
-		prefix, err := cidr(r.GetAddressPrefix(), r.GetPrefixLen())
+		prefix, err := parseCIDR(r.GetAddressPrefix(), r.GetPrefixLen())
 		if err != nil {
 			return nil, err
 		}

@@ -30,12 +30,12 @@ import (
 //   - Of such a request the rules say what the walk says, with the same policy.
 //   - A request with headers on several lines, or from an address that is not known, is let pass only if the walk lets pass
 //     every plain request that it may be read as, whatever negations and on_no_match stand between.
-func TestFlatteningKeepsTheTree(t *testing.T) {
+func TestFlatteningPreservesTreeSemantics(t *testing.T) {
 	allowed, denied, uncertainAllowed, stricter := 0, 0, 0, 0
 	for seed := range uint64(300) {
-		w := treeWorld{rand.New(rand.NewPCG(seed, 7))}
+		w := treeGenerator{rand.New(rand.NewPCG(seed, 7))}
 		m := w.matcher(3)
-		f, err := translateTree(m, http)
+		f, err := translateTree(m, httpLayer)
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
@@ -44,20 +44,20 @@ func TestFlatteningKeepsTheTree(t *testing.T) {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		for range 20 {
-			u := w.uncertain()
-			d := set.Decide(u.request())
+			u := w.request()
+			d := set.Decide(u.toAuthzRequest())
 			all := true
-			for _, p := range u.readings() {
-				name, action, result := p.walk(m)
-				pass := result == yes && action != rbacv3.RBAC_DENY
+			for _, p := range u.interpretations() {
+				name, action, result := p.evalMatcher(m)
+				pass := result == resultMatch && action != rbacv3.RBAC_DENY
 				all = all && pass
 				if p.source == nil { // only the walk has plain requests without an address
 					continue
 				}
-				if result != yes {
+				if result != resultMatch {
 					name = ""
 				}
-				plain := set.Decide(p.request())
+				plain := set.Decide(p.toAuthzRequest())
 				if plain.Allowed != pass || plain.Policy != name {
 					t.Fatalf("seed %d: %+v: the tree says %v by %q, the rules %+v\n%s", seed, p, pass, name, plain, prototext.Format(m))
 				}
@@ -70,7 +70,7 @@ func TestFlatteningKeepsTheTree(t *testing.T) {
 			if d.Allowed && !all {
 				t.Fatalf("seed %d: %+v: let pass by %q, which some reading does not allow\n%s", seed, u, d.Policy, prototext.Format(m))
 			}
-			if len(u.readings()) > 1 {
+			if len(u.interpretations()) > 1 {
 				if d.Allowed {
 					uncertainAllowed++
 				} else if all {
@@ -86,13 +86,13 @@ func TestFlatteningKeepsTheTree(t *testing.T) {
 }
 
 // treeWorld makes random trees and requests over a small vocabulary.
-type treeWorld struct{ *rand.Rand }
+type treeGenerator struct{ *rand.Rand }
 
-func pick[T any](w treeWorld, of ...T) T { return of[w.IntN(len(of))] }
+func pickRandom[T any](w treeGenerator, of ...T) T { return of[w.IntN(len(of))] }
 
-var values = []string{"", "a", "b", "ab", "a,b", "10.1.0.1", "10.2.0.1", "x.ab", "ab.x.ab"}
+var sampleValues = []string{"", "a", "b", "ab", "a,b", "10.1.0.1", "10.2.0.1", "x.ab", "ab.x.ab"}
 
-func packed(m proto.Message) *corev3.TypedExtensionConfig {
+func packExtension(m proto.Message) *corev3.TypedExtensionConfig {
 	config, err := anypb.New(m)
 	if err != nil {
 		panic(err)
@@ -100,7 +100,7 @@ func packed(m proto.Message) *corev3.TypedExtensionConfig {
 	return &corev3.TypedExtensionConfig{Name: "n", TypedConfig: config}
 }
 
-func (w treeWorld) matcher(depth int) *xdsmatcherv3.Matcher {
+func (w treeGenerator) matcher(depth int) *xdsmatcherv3.Matcher {
 	m := &xdsmatcherv3.Matcher{}
 	if w.IntN(2) == 0 {
 		m.OnNoMatch = w.onMatch(depth - 1)
@@ -117,7 +117,7 @@ func (w treeWorld) matcher(depth int) *xdsmatcherv3.Matcher {
 		tree := &xdsmatcherv3.Matcher_MatcherTree{Input: w.input()}
 		entries := &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: map[string]*xdsmatcherv3.Matcher_OnMatch{}}
 		for range 1 + w.IntN(4) {
-			entries.Map[pick(w, values...)] = w.onMatch(depth - 1)
+			entries.Map[pickRandom(w, sampleValues...)] = w.onMatch(depth - 1)
 		}
 		switch w.IntN(4) {
 		case 0:
@@ -128,12 +128,12 @@ func (w treeWorld) matcher(depth int) *xdsmatcherv3.Matcher {
 			ips := &xdsmatcherv3.IPMatcher{}
 			for range 1 + w.IntN(4) {
 				ips.RangeMatchers = append(ips.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
-					Ranges:    []*corev3.CidrRange{{AddressPrefix: pick(w, "10.1.0.0", "10.2.0.0"), PrefixLen: wrapperspb.UInt32(pick[uint32](w, 8, 16, 0, 40))}},
+					Ranges:    []*corev3.CidrRange{{AddressPrefix: pickRandom(w, "10.1.0.0", "10.2.0.0"), PrefixLen: wrapperspb.UInt32(pickRandom[uint32](w, 8, 16, 0, 40))}},
 					OnMatch:   w.onMatch(depth - 1),
 					Exclusive: w.IntN(3) == 0,
 				})
 			}
-			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packed(ips)}
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(ips)}
 		case 3:
 			names := &xdsmatcherv3.ServerNameMatcher{}
 			domains := []string{"*", "*.ab", "*.x.ab", "ab", "x.ab", "a"}
@@ -141,27 +141,27 @@ func (w treeWorld) matcher(depth int) *xdsmatcherv3.Matcher {
 			for _, d := range domains[:1+w.IntN(4)] {
 				names.DomainMatchers = append(names.DomainMatchers, &xdsmatcherv3.ServerNameMatcher_DomainMatcher{Domains: []string{d}, OnMatch: w.onMatch(depth - 1)})
 			}
-			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packed(names)}
+			tree.TreeType = &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: packExtension(names)}
 		}
 		m.MatcherType = &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree}
 	}
 	return m
 }
 
-func (w treeWorld) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
+func (w treeGenerator) onMatch(depth int) *xdsmatcherv3.Matcher_OnMatch {
 	if depth > 0 && w.IntN(2) == 0 {
 		return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: w.matcher(depth)}}
 	}
-	action := packed(&rbacv3.Action{Name: fmt.Sprintf("p%d", w.IntN(1000)), Action: pick(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG)})
+	action := packExtension(&rbacv3.Action{Name: fmt.Sprintf("p%d", w.IntN(1000)), Action: pickRandom(w, rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG)})
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: action}}
 }
 
-func (w treeWorld) input() *corev3.TypedExtensionConfig {
-	return packed(pick[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"}, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
+func (w treeGenerator) input() *corev3.TypedExtensionConfig {
+	return packExtension(pickRandom[proto.Message](w, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "x"}, &matcherv3.HttpRequestHeaderMatchInput{HeaderName: "y"},
 		&networkv3.SourceIPInput{}, &networkv3.ServerNameInput{}, &sslv3.UriSanInput{}))
 }
 
-func (w treeWorld) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
+func (w treeGenerator) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predicate {
 	type predicate = xdsmatcherv3.Matcher_MatcherList_Predicate
 	list := func() *xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList {
 		return &xdsmatcherv3.Matcher_MatcherList_Predicate_PredicateList{Predicate: []*predicate{w.predicate(depth - 1), w.predicate(depth - 1)}}
@@ -177,13 +177,13 @@ func (w treeWorld) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predic
 	}
 	single := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{Input: w.input()}
 	if w.IntN(4) == 0 {
-		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{CustomMatch: packed(&ipv3.Ip{
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{CustomMatch: packExtension(&ipv3.Ip{
 			CidrRanges: []*envoycorev3.CidrRange{{AddressPrefix: "10.1.0.0", PrefixLen: wrapperspb.UInt32(16)}}, StatPrefix: "s",
 		})}
 	} else {
-		v := pick(w, values[1:]...)
-		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{ValueMatch: pick(w,
-			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pick(w, values...)}},
+		v := pickRandom(w, sampleValues[1:]...)
+		single.Matcher = &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{ValueMatch: pickRandom(w,
+			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: pickRandom(w, sampleValues...)}},
 			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Prefix{Prefix: v}},
 			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Suffix{Suffix: v}},
 			&xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: v}})}
@@ -192,12 +192,12 @@ func (w treeWorld) predicate(depth int) *xdsmatcherv3.Matcher_MatcherList_Predic
 }
 
 // plain is a request of which every attribute has one value; nil is not there.
-type plain struct {
+type concreteRequest struct {
 	x, y, source, sni, uris *string
 	tls                     bool
 }
 
-func (p plain) String() string {
+func (p concreteRequest) String() string {
 	show := func(s *string) string {
 		if s == nil {
 			return "-"
@@ -207,8 +207,8 @@ func (p plain) String() string {
 	return fmt.Sprintf("x %s, y %s, source %s, SNI %s, URIs %s, TLS %v", show(p.x), show(p.y), show(p.source), show(p.sni), show(p.uris), p.tls)
 }
 
-func (p plain) request() *authz.Request {
-	u := uncertain{tls: p.tls}
+func (p concreteRequest) toAuthzRequest() *authz.Request {
+	u := ambiguousRequest{tls: p.tls}
 	if p.x != nil {
 		u.x = []string{*p.x}
 	}
@@ -216,38 +216,38 @@ func (p plain) request() *authz.Request {
 		u.y = []string{*p.y}
 	}
 	u.source, u.sni, u.uris = p.source, p.sni, p.uris
-	return u.request()
+	return u.toAuthzRequest()
 }
 
 // uncertain is a request with any number of values of its headers, and perhaps without an address.
-type uncertain struct {
+type ambiguousRequest struct {
 	x, y              []string
 	source, sni, uris *string
 	tls               bool
 }
 
-func (w treeWorld) uncertain() uncertain {
+func (w treeGenerator) request() ambiguousRequest {
 	header := func() []string {
 		var all []string
-		for range pick(w, 0, 1, 1, 1, 2, 3) {
-			all = append(all, pick(w, values...))
+		for range pickRandom(w, 0, 1, 1, 1, 2, 3) {
+			all = append(all, pickRandom(w, sampleValues...))
 		}
 		return all
 	}
-	u := uncertain{x: header(), y: header(), tls: w.IntN(2) == 0}
+	u := ambiguousRequest{x: header(), y: header(), tls: w.IntN(2) == 0}
 	if w.IntN(4) > 0 {
-		u.source = new(pick(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
+		u.source = new(pickRandom(w, "10.1.0.1", "10.2.0.1", "2001:db8::1"))
 	}
 	if w.IntN(2) == 0 {
-		u.sni = new(pick(w, values[1:]...))
+		u.sni = new(pickRandom(w, sampleValues[1:]...))
 	}
 	if u.tls && w.IntN(4) > 0 {
-		u.uris = new(pick(w, values[1:]...))
+		u.uris = new(pickRandom(w, sampleValues[1:]...))
 	}
 	return u
 }
 
-func (u uncertain) request() *authz.Request {
+func (u ambiguousRequest) toAuthzRequest() *authz.Request {
 	r := &authz.Request{HTTP: true, Method: "GET", Headers: testHeaders{"x": u.x, "y": u.y}}
 	if u.source != nil {
 		r.RemoteIP = netip.MustParseAddr(*u.source)
@@ -265,7 +265,7 @@ func (u uncertain) request() *authz.Request {
 }
 
 // readings are the plain requests that u may be. An address that is not known may be any, or, as Envoy reads it, none.
-func (u uncertain) readings() []plain {
+func (u ambiguousRequest) interpretations() []concreteRequest {
 	header := func(all []string) []*string {
 		if len(all) == 0 {
 			return []*string{nil}
@@ -280,41 +280,41 @@ func (u uncertain) readings() []plain {
 	if u.source == nil {
 		sources = []*string{new("10.1.0.1"), new("10.2.0.1"), new("11.0.0.1"), nil}
 	}
-	var all []plain
+	var all []concreteRequest
 	for _, x := range header(u.x) {
 		for _, y := range header(u.y) {
 			for _, source := range sources {
-				all = append(all, plain{x, y, source, u.sni, u.uris, u.tls})
+				all = append(all, concreteRequest{x, y, source, u.sni, u.uris, u.tls})
 			}
 		}
 	}
 	if len(u.x) == 1 && len(u.y) <= 1 || len(u.x) == 0 { // each value alone and joined are the same
-		all = slices.CompactFunc(all, func(a, b plain) bool { return a.String() == b.String() })
+		all = slices.CompactFunc(all, func(a, b concreteRequest) bool { return a.String() == b.String() })
 	}
 	return all
 }
 
 // result is the outcome of a match in Envoy.
-type result uint8
+type matchResult uint8
 
 const (
-	no result = iota
-	yes
-	noData
+	resultNoMatch matchResult = iota
+	resultMatch
+	resultUnavailable
 )
 
 // walk goes through a matcher: the action that is reached.
-func (p plain) walk(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Action, r result) {
-	branches := p.branches(m)
+func (p concreteRequest) evalMatcher(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Action, r matchResult) {
+	branches := p.candidateBranches(m)
 	if branches == nil {
-		return "", 0, noData
+		return "", 0, resultUnavailable
 	}
 	for _, on := range branches {
 		if on == nil { // a predicate without data
-			return "", 0, noData
+			return "", 0, resultUnavailable
 		}
 		if inner := on.GetMatcher(); inner != nil {
-			if name, action, r = p.walk(inner); r != no {
+			if name, action, r = p.evalMatcher(inner); r != resultNoMatch {
 				return name, action, r
 			}
 			continue
@@ -323,30 +323,30 @@ func (p plain) walk(m *xdsmatcherv3.Matcher) (name string, action rbacv3.RBAC_Ac
 		if err := on.GetAction().GetTypedConfig().UnmarshalTo(&a); err != nil {
 			panic(err)
 		}
-		return a.GetName(), a.GetAction(), yes
+		return a.GetName(), a.GetAction(), resultMatch
 	}
-	return "", 0, no
+	return "", 0, resultNoMatch
 }
 
 // branches are those that are tried, in order, with on_no_match at the end; nil: there is no data. A nil branch is where a list
 // comes to a predicate without data.
-func (p plain) branches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
+func (p concreteRequest) candidateBranches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch {
 	all := []*xdsmatcherv3.Matcher_OnMatch{}
 	for _, fm := range m.GetMatcherList().GetMatchers() {
-		switch p.predicate(fm.GetPredicate()) {
-		case yes:
+		switch p.evalPredicate(fm.GetPredicate()) {
+		case resultMatch:
 			all = append(all, fm.GetOnMatch())
-		case noData:
+		case resultUnavailable:
 			all = append(all, nil)
 		}
 	}
 	if tree := m.GetMatcherTree(); tree != nil {
-		v, ok := p.input(tree.GetInput())
+		v, ok := p.inputValue(tree.GetInput())
 		if !ok {
 			return nil
 		}
 		if v != nil {
-			all = append(all, lookup(tree, *v)...)
+			all = append(all, lookupBranches(tree, *v)...)
 		}
 	}
 	if m.GetOnNoMatch() != nil {
@@ -355,7 +355,7 @@ func (p plain) branches(m *xdsmatcherv3.Matcher) []*xdsmatcherv3.Matcher_OnMatch
 	return all
 }
 
-func lookup(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcherv3.Matcher_OnMatch) {
+func lookupBranches(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcherv3.Matcher_OnMatch) {
 	if on := tree.GetExactMatchMap().GetMap()[v]; on != nil {
 		return append(all, on)
 	}
@@ -410,40 +410,40 @@ func lookup(tree *xdsmatcherv3.Matcher_MatcherTree, v string) (all []*xdsmatcher
 	return all
 }
 
-func (p plain) predicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) result {
+func (p concreteRequest) evalPredicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) matchResult {
 	switch kind := m.GetMatchType().(type) {
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_NotMatcher:
-		r := p.predicate(kind.NotMatcher)
-		if r == noData {
+		r := p.evalPredicate(kind.NotMatcher)
+		if r == resultUnavailable {
 			return r
 		}
 		return 1 - r
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_AndMatcher:
 		for _, part := range kind.AndMatcher.GetPredicate() {
-			if r := p.predicate(part); r != yes {
+			if r := p.evalPredicate(part); r != resultMatch {
 				return r
 			}
 		}
-		return yes
+		return resultMatch
 	case *xdsmatcherv3.Matcher_MatcherList_Predicate_OrMatcher:
-		worst := no
+		worst := resultNoMatch
 		for _, part := range kind.OrMatcher.GetPredicate() {
-			switch p.predicate(part) {
-			case yes:
-				return yes
-			case noData:
-				worst = noData
+			switch p.evalPredicate(part) {
+			case resultMatch:
+				return resultMatch
+			case resultUnavailable:
+				worst = resultUnavailable
 			}
 		}
 		return worst
 	}
 	single := m.GetSinglePredicate()
-	v, ok := p.input(single.GetInput())
+	v, ok := p.inputValue(single.GetInput())
 	switch {
 	case !ok:
-		return noData
+		return resultUnavailable
 	case v == nil:
-		return no
+		return resultNoMatch
 	}
 	match := false
 	switch test := single.GetValueMatch().GetMatchPattern().(type) {
@@ -460,13 +460,13 @@ func (p plain) predicate(m *xdsmatcherv3.Matcher_MatcherList_Predicate) result {
 		match = err == nil && netip.MustParsePrefix("10.1.0.0/16").Contains(addr)
 	}
 	if match {
-		return yes
+		return resultMatch
 	}
-	return no
+	return resultNoMatch
 }
 
 // input is a value, nil when it is absent; not ok: there is no data.
-func (p plain) input(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
+func (p concreteRequest) inputValue(ext *corev3.TypedExtensionConfig) (v *string, ok bool) {
 	config, err := ext.GetTypedConfig().UnmarshalNew()
 	if err != nil {
 		panic(err)

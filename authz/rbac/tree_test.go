@@ -11,65 +11,65 @@ import (
 
 // Parts of trees, in YAML.
 const (
-	inputs      = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
-	headerInput = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
-	allows      = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
+	networkInputPrefix = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
+	headerInput        = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
+	allowAction        = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
 )
 
 // lookupBy is a matcher that looks an input up in a map of some kind.
-func lookupBy(input, kind string) string {
+func matcherTreeYAML(input, kind string) string {
 	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
 }
 
 // allowIf is a matcher that allows what passes one test of an input.
-func allowIf(input, test string) string {
-	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input + `}}, ` + test + `}}, on_match: ` + allows + `}]}}`
+func allowIfYAML(input, test string) string {
+	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input + `}}, ` + test + `}}, on_match: ` + allowAction + `}]}}`
 }
 
 // byRange is a map of one range of addresses.
-func byRange(branch string) string {
+func ipMatcherYAML(branch string) string {
 	return `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.IPMatcher,
 		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
 }
 
-func treeBlock(matcher string) block {
-	return block{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
+func treeBlock(matcher string) fixtureBlock {
+	return fixtureBlock{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
 }
 
-func treeFilter(t *testing.T, matcher string) (*Filter, error) {
+func compileTreeFilter(t *testing.T, matcher string) (*Filter, error) {
 	t.Helper()
 	return compileBlock(t, treeBlock(matcher))
 }
 
-func TestDepthOfATree(t *testing.T) {
+func TestMatcherDepthLimit(t *testing.T) {
 	nested := func(n int) string {
-		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allows + `}` + strings.Repeat(`}}`, n)
+		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allowAction + `}` + strings.Repeat(`}}`, n)
 	}
-	if f, err := treeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+	if f, err := compileTreeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("100 deep: %v", err)
 	}
-	if _, err := treeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more "+
+	if _, err := compileTreeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more "+
 		"than 100 levels deep") {
 		t.Errorf("101 deep: %v", err)
 	}
 }
 
 // A branch that cannot be translated is an error with the way to it. Left out, a denial in it would be lost.
-func TestMistakesInBranches(t *testing.T) {
+func TestInvalidBranchErrorHasFieldPath(t *testing.T) {
 	const bad = `{action: {name: a, typed_config: {"@type": google.protobuf.Empty}}}`
-	for kind, way := range map[string]string{
+	for kind, fieldPath := range map[string]string{
 		`prefix_match_map: {map: {a: ` + bad + `}}`: `prefix_match_map.map["a"]`,
-		byRange(bad): "custom_match.range_matchers[0].on_match",
+		ipMatcherYAML(bad):                          "custom_match.range_matchers[0].on_match",
 	} {
-		want := "matcher.matcher_tree." + way + ".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
-		if _, err := treeFilter(t, lookupBy(headerInput, kind)); err == nil || err.Error() != want {
+		want := "matcher.matcher_tree." + fieldPath + ".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
+		if _, err := compileTreeFilter(t, matcherTreeYAML(headerInput, kind)); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)
 		}
 	}
 }
 
 // An exact value is compared as text: an address or a port matches only as Envoy writes it.
-func TestExactValuesInATree(t *testing.T) {
+func TestMatcherTreeExactValues(t *testing.T) {
 	request := &authz.Request{HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80")}
 	for _, c := range []struct {
 		input, test string
@@ -77,21 +77,21 @@ func TestExactValuesInATree(t *testing.T) {
 	}{
 		{headerInput, `exact: aBC, ignore_case: true`, true},
 		{headerInput, `exact: aB, ignore_case: true`, false},
-		{inputs + "DestinationIPInput", `exact: "2001:db8::1"`, true},
-		{inputs + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
-		{inputs + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
-		{inputs + "DestinationIPInput", `exact: nonsense`, false},
-		{inputs + "DestinationPortInput", `exact: "80"`, true},
-		{inputs + "DestinationPortInput", `exact: "080"`, false},
-		{inputs + "DestinationPortInput", `exact: "65616"`, false}, // 80 in its lower 16 bits
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1"`, true},
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
+		{networkInputPrefix + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
+		{networkInputPrefix + "DestinationIPInput", `exact: nonsense`, false},
+		{networkInputPrefix + "DestinationPortInput", `exact: "80"`, true},
+		{networkInputPrefix + "DestinationPortInput", `exact: "080"`, false},
+		{networkInputPrefix + "DestinationPortInput", `exact: "65616"`, false}, // 80 in its lower 16 bits
 	} {
-		f, err := treeFilter(t, allowIf(c.input, `value_match: {`+c.test+`}`))
+		f, err := compileTreeFilter(t, allowIfYAML(c.input, `value_match: {`+c.test+`}`))
 		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
 			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
 		}
 	}
 	// A port becomes a test of the number, which an explanation names as a port.
-	if got := destinationPort().is("8080"); !reflect.DeepEqual(got, &authz.DestinationPort{From: 8080, To: 8081}) {
+	if got := destinationPortInput().matchExact("8080"); !reflect.DeepEqual(got, &authz.DestinationPort{From: 8080, To: 8081}) {
 		t.Errorf("%#v", got)
 	}
 }

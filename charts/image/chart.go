@@ -26,21 +26,21 @@ const (
 )
 
 // versions are the lines of Chart.yaml that a release decides. Chart and image are released together.
-var versions = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
+var versionLinePattern = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 
 // packChart returns the chart as `helm package` does, and its Chart.yaml.
 func packChart(version string, modified time.Time) (packed, metadata []byte, err error) {
-	var files []entry
+	var files []tarEntry
 	err = fs.WalkDir(charts.Waypoint(), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		data, err := fs.ReadFile(charts.Waypoint(), name)
 		if name == "Chart.yaml" {
-			data = versions.ReplaceAll(data, []byte("$1: "+version))
+			data = versionLinePattern.ReplaceAll(data, []byte("$1: "+version))
 			metadata = data
 		}
-		files = append(files, entry{path: "waypoint/" + name, mode: 0o644, data: data})
+		files = append(files, tarEntry{path: "waypoint/" + name, mode: 0o644, data: data})
 		return err
 	})
 	if err != nil {

@@ -40,13 +40,13 @@ type index struct {
 	Manifests     []descriptor `json:"manifests"`
 }
 
-type config struct {
+type imageConfig struct {
 	Created      time.Time       `json:"created"`
 	Architecture string          `json:"architecture"`
 	OS           string          `json:"os"`
 	Config       containerConfig `json:"config"`
 	RootFS       rootFS          `json:"rootfs"`
-	History      []history       `json:"history"`
+	History      []historyEntry  `json:"history"`
 }
 
 type containerConfig struct {
@@ -62,7 +62,7 @@ type rootFS struct {
 	DiffIDs []string `json:"diff_ids"`
 }
 
-type history struct {
+type historyEntry struct {
 	Created   time.Time `json:"created"`
 	CreatedBy string    `json:"created_by"`
 }

@@ -26,14 +26,14 @@ import (
 
 type options struct {
 	binaries [][]byte // one an architecture
-	ca       []byte   // PEM; nil for none
+	caBundle []byte   // PEM; nil for none
 	tag      string   // repository:tag
 	platform string   // os/arch that each binary has to be for; "" is any
 	created  time.Time
 }
 
 // build returns the tarball. Of several binaries it makes an image index, of which runtimes take the image for their machine.
-func build(o options) ([]byte, error) {
+func buildImage(o options) ([]byte, error) {
 	repository, version, err := splitTag(o.tag)
 	if err != nil {
 		return nil, err
@@ -80,7 +80,7 @@ func build(o options) ([]byte, error) {
 
 // newImage returns the single-layer image that contains binary.
 func newImage(binary []byte, arch, version string, o options) (v1.Image, error) {
-	layer, err := layerOf(binary, o)
+	layer, err := buildLayer(binary, o)
 	if err != nil {
 		return nil, err
 	}
@@ -115,8 +115,8 @@ func newImage(binary []byte, arch, version string, o options) (v1.Image, error) 
 // image's name.
 func nameAnnotations(repository, version string) map[string]string {
 	return map[string]string{
-		"org.opencontainers.image.ref.name": version,                               // skopeo
-		"io.containerd.image.name":          canonical(repository) + ":" + version, // ctr, kind, podman
+		"org.opencontainers.image.ref.name": version,                                       // skopeo
+		"io.containerd.image.name":          qualifyRepository(repository) + ":" + version, // ctr, kind, podman
 	}
 }
 
@@ -131,13 +131,13 @@ func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created ti
 	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, top)); err != nil {
 		return nil, err
 	}
-	var files []entry
+	var files []tarEntry
 	err = fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
 		data, err := os.ReadFile(filepath.Join(dir, name))
-		files = append(files, entry{path: name, mode: 0o644, data: data})
+		files = append(files, tarEntry{path: name, mode: 0o644, data: data})
 		return err
 	})
 	if err != nil {
@@ -148,7 +148,7 @@ func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created ti
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, entry{path: "manifest.json", mode: 0o644, data: data})
+		files = append(files, tarEntry{path: "manifest.json", mode: 0o644, data: data})
 	}
 	var out bytes.Buffer
 	err = writeTar(&out, files, created)
@@ -163,12 +163,12 @@ func hexDigest(data []byte) string {
 func blobPath(digest string) string { return "blobs/" + strings.Replace(digest, ":", "/", 1) }
 
 // reference is the part of the grammar of image names that the checks below need: [host[:port]/]path[/path…]:tag.
-var reference = regexp.MustCompile(`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
+var imageRefPattern = regexp.MustCompile(`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[._-]+[a-z0-9]+)*(?:/[a-z0-9]+(?:[._-]+[a-z0-9]+)*)*:[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$`)
 
 // splitTag separates the version from the repository. A name without a slash is refused: istiod uses the annotation
 // sidecar.istio.io/proxyImage only if it has one, and would run Envoy without a word.
 func splitTag(tag string) (repository, version string, err error) {
-	if !reference.MatchString(tag) {
+	if !imageRefPattern.MatchString(tag) {
 		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
 			"registry.example/gowaypoint/waypoint:0.1.0", tag)
 	}
@@ -181,7 +181,7 @@ func splitTag(tag string) (repository, version string, err error) {
 }
 
 // canonical puts Docker's registry before a repository that names none, as containerd wants it.
-func canonical(repository string) string {
+func qualifyRepository(repository string) string {
 	host, _, _ := strings.Cut(repository, "/")
 	if host == "localhost" || strings.ContainsAny(host, ".:") {
 		return repository
@@ -190,7 +190,7 @@ func canonical(repository string) string {
 }
 
 // machines are the platforms that the project is built for.
-var machines = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
+var platformByMachine = map[elf.Machine]string{elf.EM_X86_64: "linux/amd64", elf.EM_AARCH64: "linux/arm64"}
 
 // checkBinary returns the binary's architecture if it can run in the image, which has no loader and no libc, and on platform, if that is given.
 func checkBinary(binary []byte, platform string) (string, error) {
@@ -198,12 +198,12 @@ func checkBinary(binary []byte, platform string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("-binary: not a Linux binary: %w", err)
 	}
-	is, ok := machines[f.Machine]
+	actual, ok := platformByMachine[f.Machine]
 	if !ok {
 		return "", fmt.Errorf("-binary is built for %s: must be linux/amd64 or linux/arm64", f.Machine)
 	}
-	if platform != "" && platform != is {
-		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching GOOS and GOARCH", is, platform)
+	if platform != "" && platform != actual {
+		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching GOOS and GOARCH", actual, platform)
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
@@ -211,5 +211,5 @@ func checkBinary(binary []byte, platform string) (string, error) {
 				"CGO_ENABLED=0")
 		}
 	}
-	return strings.TrimPrefix(is, "linux/"), nil
+	return strings.TrimPrefix(actual, "linux/"), nil
 }

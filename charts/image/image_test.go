@@ -18,7 +18,7 @@ import (
 )
 
 // program writes a Linux binary that holds no instructions: headers are all that an image looks at. The segment is PT_LOAD in a static one.
-func program(t *testing.T, machine elf.Machine, segment elf.ProgType) string {
+func writeELFStub(t *testing.T, machine elf.Machine, segment elf.ProgType) string {
 	t.Helper()
 	head := elf.Header64{
 		Ident: [elf.EI_NIDENT]byte{0x7f, 'E', 'L', 'F', byte(elf.ELFCLASS64), byte(elf.ELFDATA2LSB), byte(elf.EV_CURRENT)},
@@ -36,14 +36,14 @@ func program(t *testing.T, machine elf.Machine, segment elf.ProgType) string {
 	return out
 }
 
-type file struct {
+type tarFile struct {
 	header *tar.Header
 	data   []byte
 }
 
-func untar(t *testing.T, raw []byte) (files map[string]file, names []string) {
+func untar(t *testing.T, raw []byte) (files map[string]tarFile, names []string) {
 	t.Helper()
-	files = map[string]file{}
+	files = map[string]tarFile{}
 	r := tar.NewReader(bytes.NewReader(raw))
 	for {
 		h, err := r.Next()
@@ -65,12 +65,12 @@ func untar(t *testing.T, raw []byte) (files map[string]file, names []string) {
 				t.Errorf("%s links to %s, which does not come before it", h.Name, h.Linkname)
 			}
 		}
-		files[h.Name], names = file{h, data}, append(names, h.Name)
+		files[h.Name], names = tarFile{h, data}, append(names, h.Name)
 	}
 }
 
 // follow returns a blob after checking it against its descriptor.
-func follow(t *testing.T, files map[string]file, d descriptor, mediaType string) []byte {
+func resolveBlob(t *testing.T, files map[string]tarFile, d descriptor, mediaType string) []byte {
 	t.Helper()
 	f, ok := files[blobPath(d.Digest)]
 	if !ok {
@@ -82,7 +82,7 @@ func follow(t *testing.T, files map[string]file, d descriptor, mediaType string)
 	return f.data
 }
 
-func parse[T any](t *testing.T, data []byte) T {
+func decodeJSON[T any](t *testing.T, data []byte) T {
 	t.Helper()
 	var v T
 	d := json.NewDecoder(bytes.NewReader(data))
@@ -94,10 +94,10 @@ func parse[T any](t *testing.T, data []byte) T {
 }
 
 // The image is read back as a runtime reads it, from each of its tables of contents.
-func TestImage(t *testing.T) {
+func TestImageContents(t *testing.T) {
 	for arch, machine := range map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64} {
 		t.Run(arch, func(t *testing.T) {
-			binary, dir := program(t, machine, elf.PT_LOAD), t.TempDir()
+			binary, dir := writeELFStub(t, machine, elf.PT_LOAD), t.TempDir()
 			ca := filepath.Join(dir, "ca.pem")
 			if err := os.WriteFile(ca, []byte("certificates"), 0o600); err != nil {
 				t.Fatal(err)
@@ -114,7 +114,7 @@ func TestImage(t *testing.T) {
 			if err := errors.Join(os.Chtimes(binary, later, later), os.Chmod(binary, 0o700), run(args(second), "1700000000")); err != nil {
 				t.Fatal(err)
 			}
-			raw, again := read(t, first), read(t, second)
+			raw, again := readFile(t, first), readFile(t, second)
 			if !bytes.Equal(raw, again) {
 				t.Error("two runs give different bytes")
 			}
@@ -123,10 +123,10 @@ func TestImage(t *testing.T) {
 			if !slices.IsSorted(names) {
 				t.Errorf("not sorted: %v", names)
 			}
-			if got := parse[map[string]string](t, files["oci-layout"].data); len(got) != 1 || got["imageLayoutVersion"] != "1.0.0" {
+			if got := decodeJSON[map[string]string](t, files["oci-layout"].data); len(got) != 1 || got["imageLayoutVersion"] != "1.0.0" {
 				t.Errorf("oci-layout %s", got)
 			}
-			ix := parse[index](t, files["index.json"].data)
+			ix := decodeJSON[index](t, files["index.json"].data)
 			if len(ix.Manifests) != 1 || ix.SchemaVersion != 2 || ix.MediaType != indexType {
 				t.Fatalf("index %+v", ix)
 			}
@@ -135,19 +135,19 @@ func TestImage(t *testing.T) {
 				at.Annotations["io.containerd.image.name"] != "docker.io/gowaypoint/waypoint:1.2.3" {
 				t.Errorf("index entry %+v", at)
 			}
-			m := parse[manifest](t, follow(t, files, at, manifestType))
+			m := decodeJSON[manifest](t, resolveBlob(t, files, at, manifestType))
 			if len(m.Layers) != 1 {
 				t.Fatalf("%d layers", len(m.Layers))
 			}
-			c := parse[config](t, follow(t, files, m.Config, configType))
-			packed := follow(t, files, m.Layers[0], layerType)
-			docker := parse[[]dockerManifest](t, files["manifest.json"].data)
+			c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configType))
+			packed := resolveBlob(t, files, m.Layers[0], layerType)
+			docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
 			if len(docker) != 1 || docker[0].Config != blobPath(m.Config.Digest) || !slices.Equal(docker[0].Layers, []string{blobPath(m.Layers[0].Digest)}) ||
 				!slices.Equal(docker[0].RepoTags, []string{"gowaypoint/waypoint:1.2.3"}) {
 				t.Errorf("manifest.json %+v", docker)
 			}
 
-			content := read(t, binary)
+			content := readFile(t, binary)
 			checkConfig(t, c, arch, content)
 			zip, err := gzip.NewReader(bytes.NewReader(packed))
 			if err != nil {
@@ -165,7 +165,7 @@ func TestImage(t *testing.T) {
 	}
 }
 
-func read(t *testing.T, file string) []byte {
+func readFile(t *testing.T, file string) []byte {
 	t.Helper()
 	raw, err := os.ReadFile(file)
 	if err != nil {
@@ -174,7 +174,7 @@ func read(t *testing.T, file string) []byte {
 	return raw
 }
 
-func checkConfig(t *testing.T, c config, arch string, binary []byte) {
+func checkConfig(t *testing.T, c imageConfig, arch string, binary []byte) {
 	t.Helper()
 	if c.OS != "linux" || c.Architecture != arch || !c.Created.Equal(time.Unix(1700000000, 0)) || len(c.History) != 1 {
 		t.Errorf("config %+v", c)
@@ -242,9 +242,9 @@ func checkLayer(t *testing.T, layer, binary []byte) {
 }
 
 // What would make an image that does not start, or that istiod does not take, is refused with the flag's name.
-func TestRefused(t *testing.T) {
+func TestInvalidFlagsAreRejected(t *testing.T) {
 	dir := t.TempDir()
-	amd64, script, windows := program(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"), filepath.Join(dir, "waypoint.exe")
+	amd64, script, windows := writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD), filepath.Join(dir, "script"), filepath.Join(dir, "waypoint.exe")
 	if err := errors.Join(os.WriteFile(script, []byte("#!/bin/sh\n"), 0o600), os.WriteFile(windows, []byte("MZ\x90\x00"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
@@ -287,16 +287,16 @@ func TestRefused(t *testing.T) {
 	if err := run([]string{"-binary", amd64, "-tag", "registry.example:5000/b:1", "-out", out, "-ca", ""}, ""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, read(t, out))
-	at := parse[index](t, files["index.json"].data).Manifests[0]
+	files, _ := untar(t, readFile(t, out))
+	at := decodeJSON[index](t, files["index.json"].data).Manifests[0]
 	if name := at.Annotations["io.containerd.image.name"]; name != "registry.example:5000/b:1" || *at.Platform != (platform{"amd64", "linux"}) {
 		t.Errorf("containerd's name is %s, platform %v", name, at.Platform)
 	}
 }
 
 // A binary with an interpreter needs a loader that the image has not got.
-func TestDynamicBinaryIsRefused(t *testing.T) {
-	binary, err := os.ReadFile(program(t, elf.EM_X86_64, elf.PT_INTERP))
+func TestDynamicBinaryIsRejected(t *testing.T) {
+	binary, err := os.ReadFile(writeELFStub(t, elf.EM_X86_64, elf.PT_INTERP))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -306,8 +306,8 @@ func TestDynamicBinaryIsRefused(t *testing.T) {
 }
 
 // A later entry may link to an earlier one only.
-func TestLinkBeforeTarget(t *testing.T) {
-	err := writeTar(io.Discard, []entry{{path: "a", link: "b"}, {path: "b"}}, time.Unix(0, 0))
+func TestLinkBeforeTargetIsRejected(t *testing.T) {
+	err := writeTar(io.Discard, []tarEntry{{path: "a", linkTarget: "b"}, {path: "b"}}, time.Unix(0, 0))
 	if err == nil {
 		t.Error("accepted")
 	}

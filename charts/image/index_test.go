@@ -12,19 +12,19 @@ import (
 )
 
 // Of two binaries comes one image with two platforms; the older tables of contents have it as two images.
-func TestIndex(t *testing.T) {
+func TestMultiArchIndex(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "image.tar")
-	arm64, amd64 := program(t, elf.EM_AARCH64, elf.PT_LOAD), program(t, elf.EM_X86_64, elf.PT_LOAD)
+	arm64, amd64 := writeELFStub(t, elf.EM_AARCH64, elf.PT_LOAD), writeELFStub(t, elf.EM_X86_64, elf.PT_LOAD)
 	if err := run([]string{"-binary", arm64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, ""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, read(t, out))
-	top := parse[index](t, files["index.json"].data)
+	files, _ := untar(t, readFile(t, out))
+	top := decodeJSON[index](t, files["index.json"].data)
 	if len(top.Manifests) != 1 || top.Manifests[0].Annotations["io.containerd.image.name"] != "docker.io/a/b:1" {
 		t.Fatalf("index.json %+v", top)
 	}
-	images := parse[index](t, follow(t, files, top.Manifests[0], indexType))
-	docker := parse[[]dockerManifest](t, files["manifest.json"].data)
+	images := decodeJSON[index](t, resolveBlob(t, files, top.Manifests[0], indexType))
+	docker := decodeJSON[[]dockerManifest](t, files["manifest.json"].data)
 	for i, want := range []struct {
 		arch, binary string
 	}{{"arm64", arm64}, {"amd64", amd64}} {
@@ -32,9 +32,9 @@ func TestIndex(t *testing.T) {
 		if *at.Platform != (platform{want.arch, "linux"}) || !slices.Equal(docker[i].RepoTags, []string{"a/b:1", "a/b:1-" + want.arch}) {
 			t.Errorf("image %+v, for docker %v", at, docker[i].RepoTags)
 		}
-		m := parse[manifest](t, follow(t, files, at, manifestType))
-		c := parse[config](t, follow(t, files, m.Config, configType))
-		if c.Architecture != want.arch || !slices.Contains(c.Config.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(read(t, want.binary))) {
+		m := decodeJSON[manifest](t, resolveBlob(t, files, at, manifestType))
+		c := decodeJSON[imageConfig](t, resolveBlob(t, files, m.Config, configType))
+		if c.Architecture != want.arch || !slices.Contains(c.Config.Env, "ISTIO_META_ISTIO_PROXY_SHA=gowaypoint:"+hexDigest(readFile(t, want.binary))) {
 			t.Errorf("config %+v", c)
 		}
 	}
@@ -45,21 +45,21 @@ func TestIndex(t *testing.T) {
 }
 
 // What a registry gets holds the packed chart, which has the version of the tag. e2e/chart gives the package to Helm.
-func TestChart(t *testing.T) {
+func TestChartArtifact(t *testing.T) {
 	dir := t.TempDir()
 	out, packed := filepath.Join(dir, "chart.tar"), filepath.Join(dir, "waypoint-9.8.7.tgz")
 	if err := run([]string{"-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", out}, ""); err != nil {
 		t.Fatal(err)
 	}
-	files, _ := untar(t, read(t, out))
-	m := parse[manifest](t, follow(t, files, parse[index](t, files["index.json"].data).Manifests[0], manifestType))
-	if got := follow(t, files, m.Layers[0], chartLayerType); !bytes.Equal(got, read(t, packed)) {
+	files, _ := untar(t, readFile(t, out))
+	m := decodeJSON[manifest](t, resolveBlob(t, files, decodeJSON[index](t, files["index.json"].data).Manifests[0], manifestType))
+	if got := resolveBlob(t, files, m.Layers[0], chartLayerType); !bytes.Equal(got, readFile(t, packed)) {
 		t.Error("the layer is not the packed chart")
 	}
-	if got := string(follow(t, files, m.Config, chartConfigType)); !strings.Contains(got, `"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
+	if got := string(resolveBlob(t, files, m.Config, chartConfigType)); !strings.Contains(got, `"appVersion":"9.8.7"`) || !strings.Contains(got, `"version":"9.8.7"`) {
 		t.Errorf("config %s", got)
 	}
-	zip, err := gzip.NewReader(bytes.NewReader(read(t, packed)))
+	zip, err := gzip.NewReader(bytes.NewReader(readFile(t, packed)))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,24 +17,24 @@ import (
 )
 
 // entry is a directory (path ends in "/"), a hard link (link is set) or a file.
-type entry struct {
-	path     string
-	mode     int64
-	uid, gid int
-	data     []byte
-	link     string
+type tarEntry struct {
+	path       string
+	mode       int64
+	uid, gid   int
+	data       []byte
+	linkTarget string
 }
 
 const (
-	proxyUser = 1337
-	agent     = "usr/local/bin/pilot-agent"
+	proxyUID  = 1337
+	agentPath = "usr/local/bin/pilot-agent"
 )
 
 // This returns the image layer that contains binary and the files it needs.
-func layerOf(binary []byte, o options) (v1.Layer, error) {
-	files := []entry{
-		{path: agent, mode: 0o755, data: binary},
-		{path: "usr/local/bin/waypoint", mode: 0o755, link: agent},
+func buildLayer(binary []byte, o options) (v1.Layer, error) {
+	files := []tarEntry{
+		{path: agentPath, mode: 0o755, data: binary},
+		{path: "usr/local/bin/waypoint", mode: 0o755, linkTarget: agentPath},
 		// Names for the ids, for tools that show them.
 		{path: "etc/passwd", mode: 0o644, data: []byte("root:x:0:0:root:/:/sbin/nologin\nistio-proxy:x:1337:1337:istio-proxy:/:/sbin/nologin\n")},
 		{path: "etc/group", mode: 0o644, data: []byte("root:x:0:\nistio-proxy:x:1337:\n")},
@@ -42,17 +42,17 @@ func layerOf(binary []byte, o options) (v1.Layer, error) {
 		// the proxy and to group 0, which any user that OpenShift picks is in.
 		{path: "etc/istio/config/", mode: 0o755},
 		{path: "etc/istio/pod/", mode: 0o755},
-		{path: "etc/istio/proxy/", mode: 0o775, uid: proxyUser},
-		{path: "var/lib/istio/data/", mode: 0o775, uid: proxyUser},
+		{path: "etc/istio/proxy/", mode: 0o775, uid: proxyUID},
+		{path: "var/lib/istio/data/", mode: 0o775, uid: proxyUID},
 		{path: "var/run/secrets/istio/", mode: 0o755},
 		{path: "var/run/secrets/tokens/", mode: 0o755},
 		{path: "var/run/secrets/credential-uds/", mode: 0o755},
 		{path: "var/run/secrets/workload-spiffe-credentials/", mode: 0o755},
-		{path: "var/run/secrets/workload-spiffe-uds/", mode: 0o775, uid: proxyUser},
+		{path: "var/run/secrets/workload-spiffe-uds/", mode: 0o775, uid: proxyUID},
 		{path: "tmp/", mode: 0o1777},
 	}
-	if o.ca != nil {
-		files = append(files, entry{path: strings.TrimPrefix(systemCA, "/"), mode: 0o644, data: o.ca})
+	if o.caBundle != nil {
+		files = append(files, tarEntry{path: strings.TrimPrefix(systemCAPath, "/"), mode: 0o644, data: o.caBundle})
 	}
 	var plain bytes.Buffer
 	if err := writeTar(&plain, files, o.created); err != nil {
@@ -65,8 +65,8 @@ func layerOf(binary []byte, o options) (v1.Layer, error) {
 
 // writeTar writes the entries sorted by path, with the directories that lead to them before them. A link sorts after its target only if
 // its name does, which writeTar checks: readers make links as they come.
-func writeTar(w io.Writer, files []entry, modified time.Time) error {
-	all := map[string]entry{}
+func writeTar(w io.Writer, files []tarEntry, modified time.Time) error {
+	all := map[string]tarEntry{}
 	for _, f := range files {
 		if _, ok := all[f.path]; ok {
 			return fmt.Errorf("duplicate file %s", f.path)
@@ -76,15 +76,15 @@ func writeTar(w io.Writer, files []entry, modified time.Time) error {
 	for _, f := range files {
 		for dir := path.Dir(strings.TrimSuffix(f.path, "/")); dir != "."; dir = path.Dir(dir) {
 			if _, ok := all[dir+"/"]; !ok {
-				all[dir+"/"] = entry{path: dir + "/", mode: 0o755}
+				all[dir+"/"] = tarEntry{path: dir + "/", mode: 0o755}
 			}
 		}
 	}
-	sorted := make([]entry, 0, len(all))
+	sorted := make([]tarEntry, 0, len(all))
 	for _, f := range all {
 		sorted = append(sorted, f)
 	}
-	slices.SortFunc(sorted, func(a, b entry) int { return strings.Compare(a.path, b.path) })
+	slices.SortFunc(sorted, func(a, b tarEntry) int { return strings.Compare(a.path, b.path) })
 
 	out := tar.NewWriter(w)
 	for _, f := range sorted {
@@ -92,11 +92,11 @@ func writeTar(w io.Writer, files []entry, modified time.Time) error {
 		switch {
 		case strings.HasSuffix(f.path, "/"):
 			h.Typeflag = tar.TypeDir
-		case f.link != "":
-			if f.link >= f.path {
-				return fmt.Errorf("link %s must sort after its target %s", f.path, f.link)
+		case f.linkTarget != "":
+			if f.linkTarget >= f.path {
+				return fmt.Errorf("link %s must sort after its target %s", f.path, f.linkTarget)
 			}
-			h.Typeflag, h.Linkname = tar.TypeLink, f.link
+			h.Typeflag, h.Linkname = tar.TypeLink, f.linkTarget
 		}
 		if err := out.WriteHeader(h); err != nil {
 			return fmt.Errorf("%s: %w", f.path, err)

@@ -12,10 +12,10 @@ import (
 )
 
 // systemCA is where Debian, Alpine and their derivatives keep the CA bundle; the image has it at the same place, where Go looks first.
-const systemCA = "/etc/ssl/certs/ca-certificates.crt"
+const systemCAPath = "/etc/ssl/certs/ca-certificates.crt"
 
 // otherCA are the places of other build machines: macOS and BSD, Fedora.
-var otherCA = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
+var otherCAPaths = []string{"/etc/ssl/cert.pem", "/etc/pki/tls/certs/ca-bundle.crt"}
 
 func main() {
 	if err := run(os.Args[1:], os.Getenv("SOURCE_DATE_EPOCH")); err != nil {
@@ -41,7 +41,7 @@ func run(args []string, epoch string) error {
 	out := flags.String("out", "", "tarball to write")
 	platform := flags.String("platform", "", "expected platform of the binary: linux/amd64 or linux/arm64 (default: "+
 		"detected from the binary)")
-	ca := flags.String("ca", defaultCA(), "CA bundle for servers outside the mesh; empty for none")
+	ca := flags.String("ca", defaultCAPath(), "CA bundle for servers outside the mesh; empty for none")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -82,21 +82,21 @@ func run(args []string, epoch string) error {
 	}
 	if *ca != "" {
 		var err error
-		o.ca, err = os.ReadFile(*ca)
+		o.caBundle, err = os.ReadFile(*ca)
 		switch {
-		case errors.Is(err, fs.ErrNotExist) && *ca == systemCA:
+		case errors.Is(err, fs.ErrNotExist) && *ca == systemCAPath:
 			fmt.Fprintf(os.Stderr, "image: %s not found, so the image has no CA bundle and XDS_ROOT_CA=SYSTEM will "+
-				"not trust any server\n", systemCA)
+				"not trust any server\n", systemCAPath)
 		case err != nil:
 			return err
 		}
-		var left []string
-		if o.ca, left = withoutCompromised(o.ca); len(left) > 0 {
+		var removed []string
+		if o.caBundle, removed = removeCompromisedRoots(o.caBundle); len(removed) > 0 {
 			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys "+
-				"are compromised: %s\n", strings.Join(left, ", "))
+				"are compromised: %s\n", strings.Join(removed, ", "))
 		}
 	}
-	archive, err := build(o)
+	archive, err := buildImage(o)
 	if err != nil {
 		return err
 	}
@@ -104,11 +104,11 @@ func run(args []string, epoch string) error {
 }
 
 // defaultCA is the CA bundle of this machine, or [systemCA] if there is none.
-func defaultCA() string {
-	for _, name := range append([]string{systemCA}, otherCA...) {
+func defaultCAPath() string {
+	for _, name := range append([]string{systemCAPath}, otherCAPaths...) {
 		if _, err := os.Stat(name); err == nil {
 			return name
 		}
 	}
-	return systemCA
+	return systemCAPath
 }

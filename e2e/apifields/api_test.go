@@ -16,14 +16,14 @@ import (
 
 // An api maps the name of each message to its fields, and each field to the name
 // of its message, or to "" if it is a scalar. The fields have their YAML names.
-type api map[string]map[string]string
+type apiSchema map[string]map[string]string
 
 // roots maps each kind of resource to the message of its spec.
-type roots map[string]string
+type specMessages map[string]string
 
 // loadAPI reads the API definitions.
-func loadAPI() (api, roots) {
-	a, r := api{}, roots{}
+func loadAPI() (apiSchema, specMessages) {
+	a, r := apiSchema{}, specMessages{}
 	for _, m := range []proto.Message{
 		&networking.VirtualService{}, &networking.DestinationRule{}, &networking.ServiceEntry{}, &networking.WorkloadEntry{},
 		&telemetry.Telemetry{}, &security.RequestAuthentication{}, &security.AuthorizationPolicy{}, &mesh.MeshConfig{},
@@ -42,7 +42,7 @@ func loadAPI() (api, roots) {
 
 // addMessage adds an Istio message, such as networking.HTTPRetry, and returns its
 // name. Well-known types count as scalars.
-func (a api) addMessage(d protoreflect.MessageDescriptor) string {
+func (a apiSchema) addMessage(d protoreflect.MessageDescriptor) string {
 	if d == nil || !strings.HasPrefix(string(d.FullName()), "istio.") {
 		return ""
 	}
@@ -57,7 +57,7 @@ func (a api) addMessage(d protoreflect.MessageDescriptor) string {
 				value = f.MapValue()
 			}
 			if a[name][f.JSONName()] = a.addMessage(value.Message()); f.IsMap() && a[name][f.JSONName()] != "" {
-				a[name][f.JSONName()] = mapOf + a[name][f.JSONName()]
+				a[name][f.JSONName()] = mapPrefix + a[name][f.JSONName()]
 			}
 		}
 	}
@@ -65,10 +65,10 @@ func (a api) addMessage(d protoreflect.MessageDescriptor) string {
 }
 
 // mapOf precedes the message of a field that is a map.
-const mapOf = "map of "
+const mapPrefix = "map of "
 
 // addStruct is like addMessage for a Gateway API type.
-func (a api) addStruct(t reflect.Type) string {
+func (a apiSchema) addStruct(t reflect.Type) string {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()
 	}
@@ -88,20 +88,20 @@ func (a api) addStruct(t reflect.Type) string {
 }
 
 // collect adds the fields that a YAML value of the given message sets to found.
-func (a api) collect(message string, value any, found map[string]bool) {
+func (a apiSchema) collectSetFields(message string, value any, found map[string]bool) {
 	switch v := value.(type) {
 	case []any:
 		for _, item := range v {
-			a.collect(message, item, found)
+			a.collectSetFields(message, item, found)
 		}
 	case map[string]any:
-		element, isMap := strings.CutPrefix(message, mapOf)
+		element, isMap := strings.CutPrefix(message, mapPrefix)
 		for key, item := range v {
 			if isMap {
-				a.collect(element, item, found)
+				a.collectSetFields(element, item, found)
 			} else if child, ok := a[message][key]; ok {
 				found[message+"."+key] = true
-				a.collect(child, item, found)
+				a.collectSetFields(child, item, found)
 			}
 		}
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // A row is one line of testdata/fields.txt.
-type row struct {
+type fieldRow struct {
 	line        int
 	class, text string
 }
@@ -22,11 +22,11 @@ type row struct {
 // field, and for a row whose test does not set the field.
 func TestEveryFieldIsClassified(t *testing.T) {
 	a, kinds := loadAPI()
-	table := readTable(t)
+	table := readFieldTable(t)
 	seen := map[string]bool{}
 	var visit func(message string)
 	visit = func(message string) {
-		message = strings.TrimPrefix(message, mapOf)
+		message = strings.TrimPrefix(message, mapPrefix)
 		if seen[message] {
 			return
 		}
@@ -59,9 +59,9 @@ func TestEveryFieldIsClassified(t *testing.T) {
 	}
 }
 
-func readTable(t *testing.T) map[string]row {
-	table, message := map[string]row{}, ""
-	for i, line := range strings.Split(read(t, "testdata/fields.txt"), "\n") {
+func readFieldTable(t *testing.T) map[string]fieldRow {
+	table, message := map[string]fieldRow{}, ""
+	for i, line := range strings.Split(mustReadFile(t, "testdata/fields.txt"), "\n") {
 		if line == "" || line[0] == '#' {
 			continue
 		}
@@ -78,35 +78,35 @@ func readTable(t *testing.T) map[string]row {
 			if _, ok := table[message+"."+name]; ok {
 				t.Errorf("fields.txt:%d: %s.%s is listed twice", i+1, message, name)
 			}
-			table[message+"."+name] = row{i + 1, columns[1], columns[2]}
+			table[message+"."+name] = fieldRow{i + 1, columns[1], columns[2]}
 		}
 	}
 	return table
 }
 
 var (
-	sectionLine = regexp.MustCompile(`(?m)^-- `)
+	sectionLineRegexp = regexp.MustCompile(`(?m)^-- `)
 	// placeholder matches what the fixture runner replaces with certificates and keys.
-	placeholder = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
+	placeholderRegexp = regexp.MustCompile(`\{[A-Za-z][A-Za-z0-9 _-]*\}`)
 )
 
 // fieldsOfFixture returns the fields that the manifests of a fixture set.
-func fieldsOfFixture(t *testing.T, a api, kinds roots, name string) map[string]bool {
+func fieldsOfFixture(t *testing.T, a apiSchema, kinds specMessages, name string) map[string]bool {
 	found := map[string]bool{}
-	for _, section := range sectionLine.Split(read(t, "../fake/testdata/"+name+".txt"), -1)[1:] {
+	for _, section := range sectionLineRegexp.Split(mustReadFile(t, "../fake/testdata/"+name+".txt"), -1)[1:] {
 		title, text, _ := strings.Cut(section, "\n")
 		if title != "mesh" && title != "manifests" && title != "apply" {
 			continue
 		}
-		for document := range strings.SplitSeq(placeholder.ReplaceAllString(text, "x"), "\n---\n") {
+		for document := range strings.SplitSeq(placeholderRegexp.ReplaceAllString(text, "x"), "\n---\n") {
 			var object map[string]any
 			if err := yaml.Unmarshal([]byte(document), &object); err != nil {
 				t.Fatalf("fixture %s: %v", name, err)
 			}
 			if kind, _ := object["kind"].(string); title == "mesh" {
-				a.collect(kinds["MeshConfig"], object, found)
+				a.collectSetFields(kinds["MeshConfig"], object, found)
 			} else {
-				a.collect(kinds[kind], object["spec"], found)
+				a.collectSetFields(kinds[kind], object["spec"], found)
 			}
 		}
 	}
@@ -115,17 +115,17 @@ func fieldsOfFixture(t *testing.T, a api, kinds roots, name string) map[string]b
 
 // checkTestMentions checks a row that names a file, relative to the repository's
 // root. The file must contain the field's name, or the text after the path.
-func checkTestMentions(t *testing.T, r row, field string) {
+func checkTestMentions(t *testing.T, r fieldRow, field string) {
 	path, text, ok := strings.Cut(r.text, " ")
 	if !ok {
 		text = field
 	}
-	if !strings.Contains(read(t, filepath.Join("../..", path)), text) {
+	if !strings.Contains(mustReadFile(t, filepath.Join("../..", path)), text) {
 		t.Errorf("fields.txt:%d: %s does not mention %s", r.line, path, text)
 	}
 }
 
-func read(t *testing.T, path string) string {
+func mustReadFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {

@@ -4,26 +4,26 @@ package bench
 // back is for [Targets] to see to. docs/contributing/performance.md says what holds each.
 func Goals() []Target {
 	return []Target{
-		cpuRatio("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
-		cpuRatio("CPU per request, 396 concurrent requests", RowBusy, 1.0/15),
-		cpuRatio("CPU per unary gRPC call", "grpc", 1.0/12),
-		cpuRatio("CPU per request with wrk and 200 connections", "wrk", 1.0/4),
-		overFloor("100 concurrent requests", "2x50", "l4", 2),
-		overFloor("396 concurrent requests", RowBusy, "l4-4x99", 2.5),
-		overFloor("5,000 requests/s", "open-5000", "l4-5000", 1.25),
+		cpuRatioTarget("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
+		cpuRatioTarget("CPU per request, 396 concurrent requests", RowBusy, 1.0/15),
+		cpuRatioTarget("CPU per unary gRPC call", "grpc", 1.0/12),
+		cpuRatioTarget("CPU per request with wrk and 200 connections", "wrk", 1.0/4),
+		httpOverheadTarget("100 concurrent requests", "2x50", "l4", 2),
+		httpOverheadTarget("396 concurrent requests", RowBusy, "l4-4x99", 2.5),
+		httpOverheadTarget("5,000 requests/s", "open-5000", "l4-5000", 1.25),
 	}
 }
 
 // overFloor is how much more a request costs than the same bytes in the same tunnels as TCP. Machines that differ distort it little.
-func overFloor(what, row, floor string, limit float64) Target {
-	of := func(subject string) func(figures) (float64, bool) {
-		return func(f figures) (float64, bool) {
-			v := paired(f(row, subject).samples, f(floor, subject).samples, func(a, b *Sample) float64 { return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq) })
+func httpOverheadTarget(what, row, floor string, limit float64) Target {
+	of := func(subject string) func(summaryLookup) (float64, bool) {
+		return func(f summaryLookup) (float64, bool) {
+			v := pairedMedian(f(row, subject).samples, f(floor, subject).samples, func(a, b *Sample) float64 { return ratio(a.CPUMicrosPerReq, b.CPUMicrosPerReq) })
 			return v, v > 0
 		}
 	}
 	return Target{
-		What: "CPU for HTTP relative to the same bytes over TCP, " + what, Rows: []string{row, floor}, Unit: UnitRatio, Limit: limit, Ratio: true,
-		figure: of(Ours), reference: of(Theirs),
+		Description: "CPU for HTTP relative to the same bytes over TCP, " + what, Rows: []string{row, floor}, Unit: UnitRatio, Limit: limit, IsRatio: true,
+		measuredValue: of(SubjectWaypoint), referenceValue: of(SubjectEnvoy),
 	}
 }

@@ -14,36 +14,36 @@ import (
 // Growth is what something costs at a hundredth, a tenth and all of a size that is ten times what clusters usually have. Benchmarks in the packages concerned measure
 // it, in processor time where they say so and else in time, of which the least of several runs counts.
 type Growth struct {
-	What  string     `json:"what"`
-	Unit  string     `json:"unit"` // of Cost, as in Go's benchmarks
-	Sizes [3]int     `json:"sizes"`
-	Cost  [3]float64 `json:"cost"`
+	Description string     `json:"what"`
+	Unit        string     `json:"unit"` // of Cost, as in Go's benchmarks
+	Sizes       [3]int     `json:"sizes"`
+	Cost        [3]float64 `json:"cost"`
 }
 
 // growthLine is one of the table's: a benchmark with a size at the end of the names of its parts.
-type growthLine struct {
-	what, pkg, benchmark, unit string
+type growthBenchmark struct {
+	description, pkg, benchmark, unit string
 }
 
-func growthLines() []growthLine {
+func growthBenchmarks() []growthBenchmark {
 	const config, cluster, route = "./waypoint/config", "./waypoint/cluster", "./waypoint/route"
-	return []growthLine{
-		{"services, resent in every update: off-heap memory", "./xdsclient", "BenchmarkPushes", "MB-outside"},
-		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkLargeListener", "B/op"},
-		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByExpression", "ns/op"},
+	return []growthBenchmark{
+		{"services, resent in every update: off-heap memory", "./xdsclient", "BenchmarkFramePoolPushes", "MB-outside"},
+		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkDumpLargeListener", "B/op"},
+		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByRegex", "ns/op"},
 		{"routes with an exact header match: time per request", route, "BenchmarkRoutesByHeader", "ns/op"},
-		{"endpoints failing one by one, with a request after each: total time", cluster, "BenchmarkEndpointsFailInTurn", "ns/op"},
+		{"endpoints failing one by one, with a request after each: total time", cluster, "BenchmarkSequentialEjections", "ns/op"},
 		{"endpoints with unequal weights: time to pick one", cluster, "BenchmarkPickByWeight/random", "ns/op"},
-		{"endpoints: time to validate and compile a change to one", config, "BenchmarkOneOfManyEndpoints", "cpu-ms/op"},
+		{"endpoints: time to validate and compile a change to one", config, "BenchmarkLargeAssignmentUpdate", "cpu-ms/op"},
 		{"endpoints: time to activate a change to one", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
-		{"client-service pairs: time to record a request's metrics", "./telemetry/metrics", "BenchmarkPairs", "ns/op"},
+		{"client-service pairs: time to record a request's metrics", "./telemetry/metrics", "BenchmarkObserveManyPeerPairs", "ns/op"},
 		{"per-connection rate limits, of which one applies: memory for a connection's first request", "./waypoint/filters/localratelimit", "BenchmarkNewConnection", "B/op"},
 	}
 }
 
 // worstGrowth is how many times faster than the size a cost may grow from a tenth of it on. What no longer fits into the processor's caches costs twice to three times as much for
 // that alone; what grows by the square has 10.
-const worstGrowth = 3
+const maxGrowthFactor = 3
 
 // Factor is how much faster than the size the cost grows in the last step: 1 is as fast, 0.1 not at all.
 func (g *Growth) Factor() float64 {
@@ -54,7 +54,7 @@ func (g *Growth) Factor() float64 {
 func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	var out []Growth
 	var packages, names []string
-	for _, l := range growthLines() {
+	for _, l := range growthBenchmarks() {
 		packages = append(packages, l.pkg)
 		name, _, _ := strings.Cut(l.benchmark, "/")
 		names = append(names, name)
@@ -67,8 +67,8 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go %s: %w\n%s", strings.Join(args, " "), err, text)
 	}
-	for _, l := range growthLines() {
-		g, err := l.read(text)
+	for _, l := range growthBenchmarks() {
+		g, err := l.parseOutput(text)
 		if err != nil {
 			return nil, err
 		}
@@ -77,13 +77,13 @@ func MeasureGrowth(ctx context.Context, root string) ([]Growth, error) {
 	return out, nil
 }
 
-var benchmarkLine = regexp.MustCompile(`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
+var benchmarkLineRegexp = regexp.MustCompile(`(?m)^(Benchmark\S+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`) //nolint:gochecknoglobals // constant
 
 // read finds the line's figures in what the benchmarks have printed.
-func (l growthLine) read(text []byte) (Growth, error) {
-	g := Growth{What: l.what, Unit: l.unit}
+func (l growthBenchmark) parseOutput(text []byte) (Growth, error) {
+	g := Growth{Description: l.description, Unit: l.unit}
 	cost := map[int]float64{}
-	for _, m := range benchmarkLine.FindAllSubmatch(text, -1) {
+	for _, m := range benchmarkLineRegexp.FindAllSubmatch(text, -1) {
 		if string(m[1]) != l.benchmark {
 			continue
 		}
@@ -91,10 +91,10 @@ func (l growthLine) read(text []byte) (Growth, error) {
 		if err != nil {
 			return g, err
 		}
-		figures := bytes.Fields(m[3])
-		for i := 1; i < len(figures); i += 2 {
-			v, err := strconv.ParseFloat(string(figures[i-1]), 64)
-			if err == nil && string(figures[i]) == l.unit && (cost[size] == 0 || v < cost[size]) {
+		columns := bytes.Fields(m[3])
+		for i := 1; i < len(columns); i += 2 {
+			v, err := strconv.ParseFloat(string(columns[i-1]), 64)
+			if err == nil && string(columns[i]) == l.unit && (cost[size] == 0 || v < cost[size]) {
 				cost[size] = v
 			}
 		}
@@ -118,15 +118,15 @@ func (l growthLine) read(text []byte) (Growth, error) {
 func (r *Report) checkGrowth() []string {
 	var bad []string
 	for _, g := range r.Growth {
-		if f := g.Factor(); f > worstGrowth {
-			bad = append(bad, fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion", g.Sizes[2], g.What, g.figure(2), g.figure(1), f))
+		if f := g.Factor(); f > maxGrowthFactor {
+			bad = append(bad, fmt.Sprintf("%d %s: %s, and %s for a tenth of them; that is %.1f times more than in proportion", g.Sizes[2], g.Description, g.formatCost(2), g.formatCost(1), f))
 		}
 	}
 	return bad
 }
 
 // figure writes a cost in the unit that suits it.
-func (g *Growth) figure(i int) string {
+func (g *Growth) formatCost(i int) string {
 	v := g.Cost[i]
 	switch g.Unit {
 	case "B/op":
@@ -163,15 +163,15 @@ Growth is the increase in cost over the last step, divided by the increase in si
 
 | Input and measurement | 1% of the size | 10% of the size | Full size | Growth |
 |---|---|---|---|---|
-`, worstGrowth)
+`, maxGrowthFactor)
 	for _, g := range r.Growth {
-		p("| %s %s | %s | %s | %s | %.2f |\n", thousands(g.Sizes[2]), g.What, g.figure(0), g.figure(1), g.figure(2), g.Factor())
+		p("| %s %s | %s | %s | %s | %.2f |\n", formatThousands(g.Sizes[2]), g.Description, g.formatCost(0), g.formatCost(1), g.formatCost(2), g.Factor())
 	}
 }
 
-func thousands(n int) string {
+func formatThousands(n int) string {
 	if n < 1000 {
 		return strconv.Itoa(n)
 	}
-	return fmt.Sprintf("%s,%03d", thousands(n/1000), n%1000)
+	return fmt.Sprintf("%s,%03d", formatThousands(n/1000), n%1000)
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-const printed = `
+const benchmarkOutput = `
 goos: linux
 BenchmarkPickByWeight/turns/100-2   	 1000	  10.0 ns/op
 BenchmarkPickByWeight/random/100-2  	 1000	  40.0 ns/op
@@ -17,15 +17,15 @@ PASS
 
 // The figures are those that Go's benchmarks print, the least of each size, and what grows by the square is named.
 func TestGrowth(t *testing.T) {
-	l := growthLine{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
-	g, err := l.read([]byte(printed))
+	l := growthBenchmark{"endpoints: a pick", "./waypoint/cluster", "BenchmarkPickByWeight/random", "ns/op"}
+	g, err := l.parseOutput([]byte(benchmarkOutput))
 	if err != nil {
 		t.Fatal(err)
 	}
 	if g.Sizes != [3]int{100, 1000, 10000} || g.Cost != [3]float64{40, 50.5, 5050} || g.Factor() != 10 {
 		t.Errorf("%+v, factor %v", g, g.Factor())
 	}
-	r := &Report{Growth: []Growth{g, {What: "flat", Sizes: g.Sizes, Cost: [3]float64{1, 1, 1}}}}
+	r := &Report{Growth: []Growth{g, {Description: "flat", Sizes: g.Sizes, Cost: [3]float64{1, 1, 1}}}}
 	if bad := r.Check(nil, true); len(bad) != 1 || !strings.Contains(bad[0], "10000 endpoints: a pick: 5.05 µs, and 50 ns for a tenth of them; that is 10.0 times more than in proportion") {
 		t.Errorf("%q", bad)
 	}
@@ -36,7 +36,7 @@ func TestGrowth(t *testing.T) {
 	if want := "| 10,000 endpoints: a pick | 40 ns | 50 ns | 5.05 µs | 10.00 |\n"; !strings.Contains(b.String(), want) {
 		t.Errorf("no %q in:\n%s", want, b.String())
 	}
-	if _, err := (growthLine{benchmark: "BenchmarkNone", unit: "ns/op"}).read([]byte(printed)); err == nil {
+	if _, err := (growthBenchmark{benchmark: "BenchmarkNone", unit: "ns/op"}).parseOutput([]byte(benchmarkOutput)); err == nil {
 		t.Error("a benchmark that is not there has figures")
 	}
 }

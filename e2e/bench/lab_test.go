@@ -19,19 +19,19 @@ func TestRowsWithEnvoy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	lab.Warm = 50 * time.Millisecond
+	lab.Warmup = 50 * time.Millisecond
 	rows := slices.Concat(http2Rows(), fairnessRows()[:1], tcpRows(), telemetryRows()[:2], wrkRows(), filterRows(), []Row{
-		{Name: "closed", run: closed(2, 5)}, {Name: "open", run: open(2, 5, 200)}, {Name: "churn", run: churn(1, 5)},
-		{Name: "bodies", run: bodies(1, 2, 1<<20)}, {Name: "downloads", run: downloads(2, 5_000_000, 0)}, {Name: "fresh", run: fresh(2)},
-		{Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(1, 2, 1<<20)},
+		{Name: "closed", run: closedLoop(2, 5)}, {Name: "open", run: openLoop(2, 5, 200)}, {Name: "churn", run: tunnelChurn(1, 5)},
+		{Name: "bodies", run: downloadLoop(1, 2, 1<<20)}, {Name: "downloads", run: concurrentDownloads(2, 5_000_000, 0)}, {Name: "fresh", run: connectionChurn(2)},
+		{Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warmUp: warmUpload, run: uploadLoop(1, 2, 1<<20)},
 	})
 	for _, row := range rows {
 		t.Run(row.Name, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 			defer cancel()
 			var s *Sample
-			err := errNoAnswer
-			for lab.Window = 300 * time.Millisecond; errors.Is(err, errNoAnswer) && lab.Window < 10*time.Second; lab.Window *= 4 { // a busy machine needs longer
+			err := errNoResponses
+			for lab.Window = 300 * time.Millisecond; errors.Is(err, errNoResponses) && lab.Window < 10*time.Second; lab.Window *= 4 { // a busy machine needs longer
 				s, err = lab.Measure(ctx, proxyproc.Envoy(""), row)
 			}
 			if err != nil {

@@ -15,20 +15,20 @@ type Report struct {
 	Summary   []Summary `json:"summary"`
 	Growth    []Growth  `json:"growth,omitempty"`
 	// LeftOut are the rows that were asked for and could not be measured, with the reason.
-	LeftOut []*LeftOut `json:"left_out,omitempty"`
+	Skipped []*SkipError `json:"left_out,omitempty"`
 }
 
 // Summary is one row of one subject: the medians of its rounds, and of the ratios to the reference. A ratio is of two measurements
 // of one round, that is taken one after the other: a machine whose speed changes from minute to minute changes both.
 type Summary struct {
-	Row     string  `json:"row"`
-	Subject string  `json:"subject"`
-	Rounds  int     `json:"rounds"`
-	Median  Sample  `json:"median"`
-	CPU     float64 `json:"cpu_ratio,omitempty"` // below 1: costs less than the reference
-	Rate    float64 `json:"rate_ratio,omitempty"`
-	P99     float64 `json:"p99_ratio,omitempty"`
-	Memory  float64 `json:"memory_ratio,omitempty"` // of the resident memory, or of its peak in downloads
+	Row         string  `json:"row"`
+	Subject     string  `json:"subject"`
+	Rounds      int     `json:"rounds"`
+	Median      Sample  `json:"median"`
+	CPURatio    float64 `json:"cpu_ratio,omitempty"` // below 1: costs less than the reference
+	RateRatio   float64 `json:"rate_ratio,omitempty"`
+	P99Ratio    float64 `json:"p99_ratio,omitempty"`
+	MemoryRatio float64 `json:"memory_ratio,omitempty"` // of the resident memory, or of its peak in downloads
 
 	samples []*Sample
 }
@@ -45,7 +45,7 @@ func (r *Report) Rounds(row, subject string) int {
 }
 
 // Summarise fills Summary from Samples.
-func (r *Report) Summarise() {
+func (r *Report) Summarize() {
 	r.Summary = nil
 	type key struct{ row, subject string }
 	groups := map[key][]*Sample{}
@@ -59,7 +59,7 @@ func (r *Report) Summarise() {
 	}
 	medians := map[key]Sample{}
 	for k, g := range groups {
-		medians[k] = medianOf(g)
+		medians[k] = medianSample(g)
 	}
 	for _, k := range order {
 		m := medians[k]
@@ -67,19 +67,19 @@ func (r *Report) Summarise() {
 		if k.subject != r.Reference {
 			own, ref := groups[k], groups[key{k.row, r.Reference}]
 			of := func(f func(*Sample) float64) float64 {
-				return paired(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
+				return pairedMedian(own, ref, func(a, b *Sample) float64 { return ratio(f(a), f(b)) })
 			}
-			s.CPU = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
-			s.Rate = of(func(s *Sample) float64 { return s.RequestsPerSec })
-			s.P99 = of(func(s *Sample) float64 { return s.P99Micros })
-			s.Memory = of(func(s *Sample) float64 { return float64(memoryFigure(s)) })
+			s.CPURatio = of(func(s *Sample) float64 { return s.CPUMicrosPerReq })
+			s.RateRatio = of(func(s *Sample) float64 { return s.RequestsPerSec })
+			s.P99Ratio = of(func(s *Sample) float64 { return s.P99Micros })
+			s.MemoryRatio = of(func(s *Sample) float64 { return float64(reportedMemory(s)) })
 		}
 		r.Summary = append(r.Summary, s)
 	}
 }
 
 // paired is the median over the rounds of what f makes of two measurements of one round; 0 if there is no such round.
-func paired(a, b []*Sample, f func(a, b *Sample) float64) float64 {
+func pairedMedian(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	var all []float64
 	for i := range min(len(a), len(b)) {
 		all = append(all, f(a[i], b[i]))
@@ -87,7 +87,7 @@ func paired(a, b []*Sample, f func(a, b *Sample) float64) float64 {
 	if len(all) == 0 {
 		return 0
 	}
-	return inTheMiddle(all)
+	return sortedMedian(all)
 }
 
 func ratio(a, b float64) float64 {
@@ -98,7 +98,7 @@ func ratio(a, b float64) float64 {
 }
 
 // memoryFigure is the peak where bodies were moved, since what counts there is what happened meanwhile.
-func memoryFigure(s *Sample) int64 {
+func reportedMemory(s *Sample) int64 {
 	if s.GigabitsPerSecond > 0 {
 		return s.Memory.Peak
 	}
@@ -107,18 +107,18 @@ func memoryFigure(s *Sample) int64 {
 
 // medianOf takes the median of each figure by itself. Which figures there are, the type knows: one that is added to Sample is not
 // forgotten here.
-func medianOf(g []*Sample) Sample {
-	m := Sample{Row: g[0].Row, Subject: g[0].Subject, At: g[0].At}
+func medianSample(g []*Sample) Sample {
+	m := Sample{Row: g[0].Row, Subject: g[0].Subject, StartTime: g[0].StartTime}
 	values := make([]reflect.Value, len(g))
 	for i, s := range g {
 		values[i] = reflect.ValueOf(s).Elem()
 	}
-	mediansInto(reflect.ValueOf(&m).Elem(), values)
+	setFieldMedians(reflect.ValueOf(&m).Elem(), values)
 	m.Round = 0
 	return m
 }
 
-func mediansInto(out reflect.Value, from []reflect.Value) {
+func setFieldMedians(out reflect.Value, from []reflect.Value) {
 	fields := func(i int) []reflect.Value {
 		f := make([]reflect.Value, len(from))
 		for k, v := range from {
@@ -136,7 +136,7 @@ func mediansInto(out reflect.Value, from []reflect.Value) {
 			f.SetUint(median(fields(i), reflect.Value.Uint))
 		case reflect.Struct:
 			if f.Type() != reflect.TypeFor[time.Time]() {
-				mediansInto(f, fields(i))
+				setFieldMedians(f, fields(i))
 			}
 		default: // names
 		}
@@ -149,10 +149,10 @@ func median[T float64 | int64 | uint64](g []reflect.Value, f func(reflect.Value)
 	for i, v := range g {
 		all[i] = f(v)
 	}
-	return inTheMiddle(all)
+	return sortedMedian(all)
 }
 
-func inTheMiddle[T float64 | int64 | uint64](all []T) T {
+func sortedMedian[T float64 | int64 | uint64](all []T) T {
 	slices.Sort(all)
 	n := len(all)
 	if n%2 == 1 {

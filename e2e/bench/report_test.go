@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-func sample(row, subject string, cpu, rate float64, resident int64) *Sample {
+func newSample(row, subject string, cpu, rate float64, resident int64) *Sample {
 	s := &Sample{Row: row, Subject: subject, CPUMicrosPerReq: cpu, RequestsPerSec: rate}
 	s.Memory.Resident = resident
 	return s
@@ -16,43 +16,43 @@ func sample(row, subject string, cpu, rate float64, resident int64) *Sample {
 
 func TestSummaryIsMedianAndRatio(t *testing.T) {
 	r := &Report{Reference: "envoy", Samples: []*Sample{
-		sample("4x99", "envoy", 90, 10_000, 100), sample("4x99", "waypoint", 9, 100_000, 40),
-		sample("4x99", "envoy", 100, 11_000, 110), sample("4x99", "waypoint", 300, 90_000, 50), // one bad round
-		sample("4x99", "envoy", 110, 10_500, 120), sample("4x99", "waypoint", 10, 105_000, 44),
+		newSample("4x99", "envoy", 90, 10_000, 100), newSample("4x99", "waypoint", 9, 100_000, 40),
+		newSample("4x99", "envoy", 100, 11_000, 110), newSample("4x99", "waypoint", 300, 90_000, 50), // one bad round
+		newSample("4x99", "envoy", 110, 10_500, 120), newSample("4x99", "waypoint", 10, 105_000, 44),
 	}}
-	r.Summarise()
+	r.Summarize()
 	if len(r.Summary) != 2 || r.Summary[0].Subject != "envoy" {
 		t.Fatalf("summary %+v", r.Summary)
 	}
 	e, w := r.Summary[0], r.Summary[1]
-	if e.CPU != 0 || e.Median.CPUMicrosPerReq != 100 || e.Rounds != 3 {
+	if e.CPURatio != 0 || e.Median.CPUMicrosPerReq != 100 || e.Rounds != 3 {
 		t.Errorf("reference %+v", e)
 	}
-	if w.CPU != 0.1 || w.Rate != 10 || w.Memory != 0.4 {
+	if w.CPURatio != 0.1 || w.RateRatio != 10 || w.MemoryRatio != 0.4 {
 		t.Errorf("ratios %+v", w)
 	}
 }
 
 func TestMedianOfTwoIsTheirMean(t *testing.T) {
-	m := medianOf([]*Sample{sample("r", "s", 1, 10, 4), sample("r", "s", 2, 20, 8)})
+	m := medianSample([]*Sample{newSample("r", "s", 1, 10, 4), newSample("r", "s", 2, 20, 8)})
 	if m.CPUMicrosPerReq != 1.5 || m.RequestsPerSec != 15 || m.Memory.Resident != 6 {
 		t.Errorf("%+v", m)
 	}
 }
 
-func TestMemoryOfBodiesIsThePeak(t *testing.T) {
+func TestBodyRowsReportPeakMemory(t *testing.T) {
 	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.Memory{Resident: 1, Peak: 2}}
-	if got := memoryFigure(s); got != 2 {
+	if got := reportedMemory(s); got != 2 {
 		t.Errorf("%d", got)
 	}
 }
 
-func TestCheck(t *testing.T) {
-	rows := []Row{{Name: "4x99"}, {Name: RowNothing}}
+func TestCheckReportsMissedTargets(t *testing.T) {
+	rows := []Row{{Name: "4x99"}, {Name: RowNoTraffic}}
 	good := func() []*Sample {
 		s := []*Sample{
-			sample("4x99", Theirs, 100, 1, 1), sample("4x99", Ours, 9, 1, 1),
-			sample(RowNothing, Theirs, 0, 0, 70e6), sample(RowNothing, Ours, 0, 0, 29e6),
+			newSample("4x99", SubjectEnvoy, 100, 1, 1), newSample("4x99", SubjectWaypoint, 9, 1, 1),
+			newSample(RowNoTraffic, SubjectEnvoy, 0, 0, 70e6), newSample(RowNoTraffic, SubjectWaypoint, 0, 0, 29e6),
 		}
 		s[1].AllocsPerReq, s[3].Memory.Anonymous = 1.5, 14<<20
 		return s
@@ -71,9 +71,9 @@ func TestCheck(t *testing.T) {
 		"without allocations":   {func(s []*Sample) { s[1].AllocsPerReq = 0 }, false, []string{"Allocations per HTTP/1.1 request: not measured"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := &Report{Reference: Theirs, Samples: good()}
+			r := &Report{Reference: SubjectEnvoy, Samples: good()}
 			c.change(r.Samples)
-			r.Summarise()
+			r.Summarize()
 			got := r.Check(rows, c.slack)
 			if len(got) != len(c.want) {
 				t.Fatalf("%q, want %q", got, c.want)
@@ -100,15 +100,15 @@ func TestTargetsHaveRows(t *testing.T) {
 	for _, target := range slices.Concat(Targets(), Goals()) {
 		for _, row := range target.Rows {
 			if !names[row] {
-				t.Errorf("%s: no row %s in the usual set", target.What, row)
+				t.Errorf("%s: no row %s in the usual set", target.Description, row)
 			}
 		}
 	}
 }
 
-func TestWrite(t *testing.T) {
-	r := &Report{Reference: Theirs, Samples: []*Sample{sample("4x99", Theirs, 100, 10_000, 1e6), sample("4x99", Ours, 9, 100_000, 2e6)}}
-	r.Summarise()
+func TestWriteMarkdownReport(t *testing.T) {
+	r := &Report{Reference: SubjectEnvoy, Samples: []*Sample{newSample("4x99", SubjectEnvoy, 100, 10_000, 1e6), newSample("4x99", SubjectWaypoint, 9, 100_000, 2e6)}}
+	r.Summarize()
 	var b strings.Builder
 	if err := r.Write(&b, Rows(), "make bench"); err != nil {
 		t.Fatal(err)
@@ -139,19 +139,19 @@ func TestSelectRows(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, r := range all {
-		if r.Extra {
+		if r.FullSetOnly {
 			t.Errorf("%s is extra", r.Name)
 		}
 	}
 }
 
-func TestComparedRowsFollowOneAnother(t *testing.T) {
+func TestComparedRowsAreGrouped(t *testing.T) {
 	rows, err := SelectRows("policies-1,policies-100,telemetry-on-2x50,policies-10000,2x50,telemetry-off-2x50", "")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
-	for _, group := range Groups(rows) {
+	for _, group := range GroupComparedRows(rows) {
 		var names []string
 		for _, row := range group {
 			names = append(names, row.Name)

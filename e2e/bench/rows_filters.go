@@ -27,59 +27,59 @@ import (
 // filterRows have a filter that people add to a waypoint themselves. What it costs is the difference from 2x50.
 func filterRows() []Row {
 	return []Row{
-		{Name: "lua-2x50", What: "like 2x50, with a Lua script that reads one request header and sets another", filter: useLua, run: closed(2, 50)},
+		{Name: "lua-2x50", Description: "like 2x50, with a Lua script that reads one request header and sets another", addFilter: useLua, run: closedLoop(2, 50)},
 		{
-			Name: "buffer-2x50", What: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy: testmesh.Policy{Method: "POST"}, filter: useBuffer, warm: warmBuffer, run: closed(2, 50),
+			Name: "buffer-2x50", Description: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
+			Policy: testmesh.Policy{Method: "POST"}, addFilter: useBuffer, warmUp: warmBufferFilter, run: closedLoop(2, 50),
 		},
 		{
-			Name: "ext-proc-2x50", What: "like 2x50, with an external processor (ext_proc) that adds a request header",
-			filter: useProcessor, run: closed(2, 50),
+			Name: "ext-proc-2x50", Description: "like 2x50, with an external processor (ext_proc) that adds a request header",
+			addFilter: useExtProc, run: closedLoop(2, 50),
 		},
 		{
-			Name: "wasm-2x50", What: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
-			filter: useWasm, run: closed(2, 50),
+			Name: "wasm-2x50", Description: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
+			addFilter: useWasm, run: closedLoop(2, 50),
 		},
 		{
-			Name:   "ratelimit-2x50",
-			What:   "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
-			filter: useRateLimit, run: closed(2, 50),
+			Name:        "ratelimit-2x50",
+			Description: "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
+			addFilter:   useRateLimit, run: closedLoop(2, 50),
 		},
 	}
 }
 
 // extension is what a row's filter may change before the proxy starts.
-type extension struct {
-	isEnvoy   bool
-	config    *testmesh.Config
-	target    load.Target
-	request   *load.Request
-	backend   *backend.Server
-	processor netip.AddrPort // where one may listen, on any port
-	server    *grpc.Server   // nil: there is none
+type filterSetup struct {
+	isEnvoy       bool
+	config        *testmesh.Config
+	target        load.Target
+	request       *load.Request
+	backend       *backend.Server
+	extProcAddr   netip.AddrPort // where one may listen, on any port
+	extProcServer *grpc.Server   // nil: there is none
 }
 
-func (e *extension) close() {
-	if e.server != nil {
-		e.server.Stop()
+func (e *filterSetup) close() {
+	if e.extProcServer != nil {
+		e.extProcServer.Stop()
 	}
 }
 
 // add puts the filter before the router.
-func (e *extension) add(kind string, config map[string]any) {
+func (e *filterSetup) addFilter(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
 	e.config.Edit = func(r *testmesh.Resources) {
 		r.AddFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
-		if e.server != nil {
-			r.AddGRPC("processor", e.processor)
+		if e.extProcServer != nil {
+			r.AddGRPCCluster("processor", e.extProcAddr)
 		}
 	}
 }
 
-func useLua(_ context.Context, e *extension) error {
-	e.request.AddField("x-a: value")
-	e.backend.Want("x-b: val")
-	e.add("lua.v3.Lua", map[string]any{"default_source_code": map[string]any{"inline_string": `
+func useLua(_ context.Context, e *filterSetup) error {
+	e.request.AddHeader("x-a: value")
+	e.backend.RequireHeader("x-b: val")
+	e.addFilter("lua.v3.Lua", map[string]any{"default_source_code": map[string]any{"inline_string": `
 function envoy_on_request(handle)
   local headers = handle:headers()
   headers:replace("x-b", string.sub(headers:get("x-a"), 1, 3))
@@ -88,14 +88,14 @@ end`}})
 }
 
 // useWasm takes the plugin of the filter's own tests: x-do is what it reads.
-func useWasm(ctx context.Context, e *extension) error {
-	root, err := proxyproc.Root(ctx)
+func useWasm(ctx context.Context, e *filterSetup) error {
+	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
 		return err
 	}
-	e.request.AddField("x-do: add")
-	e.backend.Want("x-a: added")
-	e.add("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
+	e.request.AddHeader("x-do: add")
+	e.backend.RequireHeader("x-a: added")
+	e.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
 		"runtime": "envoy.wasm.runtime.v8",
 		"code":    map[string]any{"local": map[string]any{"filename": filepath.Join(root, "waypoint/filters/wasm/testdata/plugin.wasm")}},
 	}}})
@@ -103,16 +103,16 @@ func useWasm(ctx context.Context, e *extension) error {
 }
 
 // useRateLimit sets limits that the load never reaches.
-func useRateLimit(_ context.Context, e *extension) error {
+func useRateLimit(_ context.Context, e *filterSetup) error {
 	if e.isEnvoy {
 		always := map[string]any{"default_value": map[string]any{"numerator": 100}}
-		e.add("local_ratelimit.v3.LocalRateLimit", map[string]any{
+		e.addFilter("local_ratelimit.v3.LocalRateLimit", map[string]any{
 			"stat_prefix": "limit", "filter_enabled": always, "filter_enforced": always,
 			"token_bucket": map[string]any{"max_tokens": 1e6, "tokens_per_fill": 1e6, "fill_interval": "1s"},
 		})
 		return nil
 	}
-	e.add("wasm.v3.Wasm", map[string]any{"config": map[string]any{
+	e.addFilter("wasm.v3.Wasm", map[string]any{"config": map[string]any{
 		"name": "default.limits",
 		"configuration": map[string]any{
 			"@type": "type.googleapis.com/google.protobuf.StringValue",
@@ -126,38 +126,38 @@ func useRateLimit(_ context.Context, e *extension) error {
 }
 
 // bodyLimit is the buffer filter's, in bytes.
-const bodyLimit = 1000
+const bufferFilterLimit = 1000
 
-func useBuffer(_ context.Context, e *extension) error {
-	*e.request = *e.target.Upload(bodyLimit / 2)
-	e.add("buffer.v3.Buffer", map[string]any{"max_request_bytes": bodyLimit})
+func useBuffer(_ context.Context, e *filterSetup) error {
+	*e.request = *e.target.Upload(bufferFilterLimit / 2)
+	e.addFilter("buffer.v3.Buffer", map[string]any{"max_request_bytes": bufferFilterLimit})
 	return nil
 }
 
 // warmBuffer also shows that the limit is in force.
-func warmBuffer(s *session, t *load.Tunnel) error {
-	for range warmRequests {
-		if err := t.Do(s.get); err != nil {
+func warmBufferFilter(s *measurement, t *load.Tunnel) error {
+	for range warmupRequestCount {
+		if err := t.Do(s.request); err != nil {
 			return err
 		}
 	}
-	const why = "Payload Too Large"
-	long := s.target.Upload(bodyLimit + 1)
-	long.Status, long.Length, long.Body = 413, int64(len(why)), []byte(why)
-	return errors.Join(t.Do(s.target.RefusedGet("/")), t.Do(long))
+	const wantBody = "Payload Too Large"
+	long := s.target.Upload(bufferFilterLimit + 1)
+	long.WantStatus, long.WantLength, long.WantBody = 413, int64(len(wantBody)), []byte(wantBody)
+	return errors.Join(t.Do(s.target.DeniedGet("/")), t.Do(long))
 }
 
-func useProcessor(ctx context.Context, e *extension) error {
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", e.processor.String())
+func useExtProc(ctx context.Context, e *filterSetup) error {
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", e.extProcAddr.String())
 	if err != nil {
 		return err
 	}
-	e.processor = l.Addr().(*net.TCPAddr).AddrPort()
-	e.server = grpc.NewServer()
-	servicev3.RegisterExternalProcessorServer(e.server, processor{})
-	go func() { _ = e.server.Serve(l) }() // ends with close
-	e.backend.Want("x-processed: yes")
-	e.add("ext_proc.v3.ExternalProcessor", map[string]any{
+	e.extProcAddr = l.Addr().(*net.TCPAddr).AddrPort()
+	e.extProcServer = grpc.NewServer()
+	servicev3.RegisterExternalProcessorServer(e.extProcServer, extProcService{})
+	go func() { _ = e.extProcServer.Serve(l) }() // ends with close
+	e.backend.RequireHeader("x-processed: yes")
+	e.addFilter("ext_proc.v3.ExternalProcessor", map[string]any{
 		"grpc_service":    map[string]any{"envoy_grpc": map[string]any{"cluster_name": "processor"}},
 		"processing_mode": map[string]any{"request_header_mode": "SEND", "response_header_mode": "SKIP"},
 		"message_timeout": "5s", // the load's processor is busy
@@ -166,20 +166,20 @@ func useProcessor(ctx context.Context, e *extension) error {
 }
 
 // processor adds a header to each request.
-type processor struct {
+type extProcService struct {
 	servicev3.UnimplementedExternalProcessorServer
 }
 
 // Process implements the service.
-func (processor) Process(s servicev3.ExternalProcessor_ProcessServer) error {
+func (extProcService) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	for {
 		if _, err := s.Recv(); err != nil {
 			return nil //nolint:nilerr // the proxy has had its answer
 		}
-		answer := &servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{
+		resp := &servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{
 			Response: &servicev3.CommonResponse{HeaderMutation: &servicev3.HeaderMutation{SetHeaders: []*corev3.HeaderValueOption{
 				{Header: &corev3.HeaderValue{Key: "x-processed", RawValue: []byte("yes")}}}}}}}}
-		if err := s.Send(answer); err != nil {
+		if err := s.Send(resp); err != nil {
 			return err
 		}
 	}

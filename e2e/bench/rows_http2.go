@@ -16,53 +16,53 @@ const RowGRPC = "grpc"
 func http2Rows() []Row {
 	return []Row{
 		{
-			Name: RowGRPC, Short: true, What: "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
+			Name: RowGRPC, InShortSet: true, Description: "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
 			Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
-			warm: warmHTTP2(unary, refused("GET")), run: streams(2, 4, 25, unary),
+			warmUp: warmHTTP2(unaryCall, deniedMessage("GET")), run: streamLoop(2, 4, 25, unaryCall),
 		},
 		{
-			Name: "http2", What: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams", Extra: true,
-			Port: testmesh.HTTP2, warm: warmHTTP2(http2Get, refused("POST")), run: streams(2, 4, 25, http2Get),
+			Name: "http2", Description: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams", FullSetOnly: true,
+			Port: testmesh.HTTP2, warmUp: warmHTTP2(http2Get, deniedMessage("POST")), run: streamLoop(2, 4, 25, http2Get),
 		},
 	}
 }
 
 // message makes a message for a target.
-type message func(load.Target) *load.Message
+type messageFunc func(load.Target) *load.HTTP2Request
 
-func unary(t load.Target) *load.Message {
-	return t.Unary(backend.Unary, backend.MessageSize, backend.MessageSize)
+func unaryCall(t load.Target) *load.HTTP2Request {
+	return t.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
 }
 
-func http2Get(t load.Target) *load.Message { return t.HTTP2Get("/", backend.BodyLength) }
+func http2Get(t load.Target) *load.HTTP2Request { return t.HTTP2Get("/", backend.BodyLength) }
 
-func refused(method string) message {
-	return func(t load.Target) *load.Message { return t.HTTP2Refused(method, "/") }
+func deniedMessage(method string) messageFunc {
+	return func(t load.Target) *load.HTTP2Request { return t.HTTP2Denied(method, "/") }
 }
 
-func warmHTTP2(usual, refused message) func(*session, *load.Tunnel) error {
-	return func(s *session, t *load.Tunnel) error {
-		c, m := t.HTTP2(), usual(s.target)
-		for range warmRequests {
+func warmHTTP2(allowed, denied messageFunc) func(*measurement, *load.Tunnel) error {
+	return func(s *measurement, t *load.Tunnel) error {
+		c, m := t.StartHTTP2(), allowed(s.target)
+		for range warmupRequestCount {
 			if err := c.Do(m); err != nil {
 				return err
 			}
 		}
-		return errors.Join(c.Do(refused(s.target)), c.Close())
+		return errors.Join(c.Do(denied(s.target)), c.Close())
 	}
 }
 
-func streams(conns, tunnels, each int, usual message) func(context.Context, *session) error {
-	return func(ctx context.Context, s *session) error {
+func streamLoop(conns, tunnels, each int, allowed messageFunc) func(context.Context, *measurement) error {
+	return func(ctx context.Context, s *measurement) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
 		}
-		m := usual(s.target)
-		inners, err := load.Inners(ctx, cs, tunnels, m)
+		m := allowed(s.target)
+		inners, err := load.OpenHTTP2Conns(ctx, cs, tunnels, m)
 		if err != nil {
 			return err
 		}
-		return s.take(load.Streams(ctx, inners, each, m, s.window()))
+		return s.recordResult(load.RunStreamLoop(ctx, inners, each, m, s.window()))
 	}
 }

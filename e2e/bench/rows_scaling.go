@@ -14,48 +14,48 @@ import (
 
 // costlyPolicies is a set that takes gowaypoint about 100 µs for one decision. The proxy is then what costs, even where load and
 // backend share a processor with it.
-const costlyPolicies = 1500
+const costlyPolicyCount = 1500
 
 // scalingRows load one HBONE connection, on one processor and on two.
 func scalingRows() []Row {
 	return []Row{{
-		Name: RowScaling, What: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that cannot be indexed", costlyPolicies),
-		Short: true, measure: onTwo, Policy: testmesh.Policy{Count: costlyPolicies, Templates: true},
-		run: func(ctx context.Context, s *session) error {
+		Name: RowScaling, Description: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that cannot be indexed", costlyPolicyCount),
+		InShortSet: true, measure: measureTwoCoreSpeedup, Policy: testmesh.Policy{Count: costlyPolicyCount, UsePathTemplates: true},
+		run: func(ctx context.Context, s *measurement) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {
 				return err
 			}
 			r := s.target.Get(testmesh.TemplatePath, backend.BodyLength)
-			ts, err := load.Tunnels(ctx, cs, 99, r)
+			ts, err := load.OpenTunnels(ctx, cs, 99, r)
 			if err != nil {
 				return err
 			}
-			return s.take(load.Closed(ctx, ts, r, s.window()))
+			return s.recordResult(load.RunClosedLoop(ctx, ts, r, s.window()))
 		},
 	}}
 }
 
 // onTwo runs a row on one processor and then on two, of which one may be the load's. The sample is that of the two.
-func onTwo(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
-	one, two, ok := l.processors()
+func measureTwoCoreSpeedup(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
+	one, two, ok := l.chooseScalingCPUs()
 	if !ok {
-		return nil, &LeftOut{Row: row.Name, Subject: s.Name, Reason: "there is one processor only"}
+		return nil, &SkipError{Row: row.Name, Subject: s.Name, Reason: "there is one processor only"}
 	}
-	alone, err := l.measure(ctx, s, row, one, false)
+	alone, err := l.measureOnCPUs(ctx, s, row, one, false)
 	if err != nil {
 		return nil, err
 	}
-	both, err := l.measure(ctx, s, row, two, len(l.ProxyCPUs) < 2)
+	both, err := l.measureOnCPUs(ctx, s, row, two, len(l.ProxyCPUs) < 2)
 	if err != nil {
 		return nil, err
 	}
-	both.Scaling = both.RequestsPerSec / alone.RequestsPerSec
+	both.TwoCoreSpeedup = both.RequestsPerSec / alone.RequestsPerSec
 	return both, nil
 }
 
 // processors chooses one of the proxy's processors, and one more: of the proxy's, or the last of the machine that is not.
-func (l *Lab) processors() (one, two []int, ok bool) {
+func (l *Lab) chooseScalingCPUs() (one, two []int, ok bool) {
 	own := l.ProxyCPUs
 	if len(own) == 0 {
 		own = []int{runtime.NumCPU() - 1}

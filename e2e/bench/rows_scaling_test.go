@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-func TestScalingTakesOneProcessorMore(t *testing.T) {
+func TestChooseScalingCPUs(t *testing.T) {
 	last := runtime.NumCPU() - 1
 	if last == 0 {
-		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).processors(); ok {
+		if _, _, ok := (&Lab{ProxyCPUs: []int{0}}).chooseScalingCPUs(); ok {
 			t.Error("two processors were found on a machine with one")
 		}
 		return
@@ -20,20 +20,20 @@ func TestScalingTakesOneProcessorMore(t *testing.T) {
 		{[]int{1, 0, 2}, []int{1}, []int{1, 0}}, // the lab's own, all of them of the proxy
 		{nil, []int{last}, []int{last, last - 1}},
 	} {
-		one, two, ok := (&Lab{ProxyCPUs: c.own}).processors()
+		one, two, ok := (&Lab{ProxyCPUs: c.own}).chooseScalingCPUs()
 		if !ok || !slices.Equal(one, c.one) || !slices.Equal(two, c.two) {
 			t.Errorf("%v: %v and %v, want %v and %v", c.own, one, two, c.one, c.two)
 		}
 	}
 }
 
-func TestLeftOutIsNotedOnce(t *testing.T) {
+func TestSkipIsRecordedOnce(t *testing.T) {
 	var r Report
 	for range 3 {
-		r.LeaveOut(&LeftOut{Row: "a", Subject: "envoy", Reason: "x"})
+		r.RecordSkip(&SkipError{Row: "a", Subject: "envoy", Reason: "x"})
 	}
-	r.LeaveOut(&LeftOut{Row: "a", Subject: "waypoint", Reason: "x"})
-	if len(r.LeftOut) != 2 {
-		t.Errorf("%d notes, want 2", len(r.LeftOut))
+	r.RecordSkip(&SkipError{Row: "a", Subject: "waypoint", Reason: "x"})
+	if len(r.Skipped) != 2 {
+		t.Errorf("%d notes, want 2", len(r.Skipped))
 	}
 }

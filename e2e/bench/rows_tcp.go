@@ -12,41 +12,41 @@ import (
 // tcpRows go through a port without HTTP. What they cost is the floor for the rows of HTTP with as many tunnels: the same bytes in the same
 // tunnels, and nobody who reads them.
 func tcpRows() []Row {
-	row := func(name, what string, run func(context.Context, *session) error) Row {
+	row := func(name, description string, run func(context.Context, *measurement) error) Row {
 		return Row{
-			Name: name, What: "TCP echo with 500-byte messages, " + what, Port: testmesh.TCP, Policy: testmesh.Policy{Principal: true},
-			warm: warmTCP, run: run,
+			Name: name, Description: "TCP echo with 500-byte messages, " + description, Port: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true},
+			warmUp: warmTCP, run: run,
 		}
 	}
 	return []Row{
-		row("l4", "closed loop, 2 connections × 50 tunnels", echoes(2, 50, load.Echoes)),
-		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoes(4, 99, load.Echoes)),
+		row("l4", "closed loop, 2 connections × 50 tunnels", echoLoop(2, 50, load.RunEchoLoop)),
+		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoLoop(4, 99, load.RunEchoLoop)),
 		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
-			echoes(8, 50, func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.Window) (*load.Result, error) {
-				return load.OpenEchoes(ctx, ts, message, 5000, w)
+			echoLoop(8, 50, func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.Window) (*load.Result, error) {
+				return load.RunOpenEchoLoop(ctx, ts, message, 5000, w)
 			})),
 	}
 }
 
-func echoes(conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.Window) (*load.Result, error)) func(context.Context, *session) error {
-	return func(ctx context.Context, s *session) error {
+func echoLoop(conns, each int, send func(context.Context, []*load.Tunnel, []byte, load.Window) (*load.Result, error)) func(context.Context, *measurement) error {
+	return func(ctx context.Context, s *measurement) error {
 		cs, err := s.dial(ctx, conns)
 		if err != nil {
 			return err
 		}
 		message := backend.EchoMessage()
-		ts, err := load.EchoTunnels(ctx, cs, each, message)
+		ts, err := load.OpenEchoTunnels(ctx, cs, each, message)
 		if err != nil {
 			return err
 		}
-		return s.take(send(ctx, ts, message, s.window()))
+		return s.recordResult(send(ctx, ts, message, s.window()))
 	}
 }
 
 // warmTCP also shows that another client is refused. It is let into a tunnel: Envoy decides when the first bytes have come.
-func warmTCP(s *session, t *load.Tunnel) error {
+func warmTCP(s *measurement, t *load.Tunnel) error {
 	message := backend.EchoMessage()
-	for range warmRequests {
+	for range warmupRequestCount {
 		if err := t.Echo(message); err != nil {
 			return err
 		}
@@ -55,13 +55,13 @@ func warmTCP(s *session, t *load.Tunnel) error {
 		return err
 	}
 	target := s.target
-	target.TLS = s.lab.stranger.TLS(s.lab.waypoint.SPIFFE)
+	target.TLS = s.lab.deniedClient.TLSConfig(s.lab.waypoint.SPIFFE)
 	c, err := load.Dial(context.Background(), target)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if t, err := c.Tunnel(); err == nil && t.Echo(message) == nil {
+	if t, err := c.OpenTunnel(); err == nil && t.Echo(message) == nil {
 		return errors.New("a client that no policy names was served")
 	}
 	return nil

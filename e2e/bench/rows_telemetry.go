@@ -18,32 +18,32 @@ func telemetryRows() []Row {
 	for _, load := range []struct{ conns, each int }{{2, 50}, {4, 99}} {
 		size := fmt.Sprintf("%dx%d", load.conns, load.each)
 		rows = append(rows, Row{
-			Name: "access-log-" + size, What: "as " + size + ", with an access log in Istio's default format on standard output, which is a pipe", Extra: true,
-			AccessLog: true, run: closed(load.conns, load.each),
+			Name: "access-log-" + size, Description: "as " + size + ", with an access log in Istio's default format on standard output, which is a pipe", FullSetOnly: true,
+			AccessLog: true, run: closedLoop(load.conns, load.each),
 		}, Row{
-			Name: "tracing-100-" + size, What: "as " + size + ", with a span of each request in Zipkin's JSON to a collector", Extra: true,
-			Tracing: true, run: closed(load.conns, load.each),
+			Name: "tracing-100-" + size, Description: "as " + size + ", with a span of each request in Zipkin's JSON to a collector", FullSetOnly: true,
+			Tracing: true, run: closedLoop(load.conns, load.each),
 		})
 	}
 	return append(rows,
 		Row{
-			Name: RowSilent, What: "like 2x50, with all telemetry off, including Istio's default metrics", Silent: true, run: closed(2, 50),
+			Name: RowTelemetryOff, Description: "like 2x50, with all telemetry off, including Istio's default metrics", DisableMetrics: true, run: closedLoop(2, 50),
 		}, Row{
-			Name: RowTold, What: "like 2x50, with metrics, Istio's default access log and 1% tracing",
-			AccessLog: true, Tracing: true, Sampled: 1, run: closed(2, 50),
+			Name: RowTelemetryOn, Description: "like 2x50, with metrics, Istio's default access log and 1% tracing",
+			AccessLog: true, Tracing: true, SamplePercent: 1, run: closedLoop(2, 50),
 		})
 }
 
 // told is what takes the proxy's words about its requests.
-type told struct {
-	lines   *sink.Lines
-	spans   *sink.Spans
-	sampled float64 // percent of the requests that have a span
+type telemetrySinks struct {
+	lines         *sink.Lines
+	spans         *sink.Spans
+	samplePercent float64 // percent of the requests that have a span
 }
 
 // listen starts what a row needs, and tells the proxy of it.
-func (l *Lab) listen(row Row, setup *proxyproc.Setup) (*told, error) {
-	var t told
+func (l *Lab) startSinks(row Row, setup *proxyproc.Setup) (*telemetrySinks, error) {
+	var t telemetrySinks
 	var err error
 	if row.AccessLog {
 		if t.lines, err = sink.NewLines(); err != nil {
@@ -52,19 +52,19 @@ func (l *Lab) listen(row Row, setup *proxyproc.Setup) (*told, error) {
 		setup.Config.Telemetry.AccessLog, setup.Stdout = true, t.lines.File()
 	}
 	if row.Tracing {
-		collector := l.network(4)
+		collector := l.hostAddr(4)
 		if t.spans, err = sink.NewSpans(netip.AddrPortFrom(collector, testmesh.CollectorPort).String()); err != nil {
 			t.close()
 			return nil, err
 		}
-		setup.Config.Telemetry.Collector, setup.Config.Telemetry.Sampled = collector, row.Sampled
-		t.sampled = setup.Config.Telemetry.Percent()
+		setup.Config.Telemetry.Collector, setup.Config.Telemetry.SamplePercent = collector, row.SamplePercent
+		t.samplePercent = setup.Config.Telemetry.EffectiveSamplePercent()
 	}
-	setup.Config.Telemetry.Silent = row.Silent
+	setup.Config.Telemetry.DisableMetrics = row.DisableMetrics
 	return &t, nil
 }
 
-func (t *told) close() {
+func (t *telemetrySinks) close() {
 	if t.lines != nil {
 		t.lines.Close()
 	}
@@ -74,20 +74,20 @@ func (t *told) close() {
 }
 
 // words is how standard output began, nil if it went to the proxy's log.
-func (t *told) words() error {
+func (t *telemetrySinks) stdoutError() error {
 	if t.lines == nil {
 		return nil
 	}
-	return errors.New(t.lines.Head())
+	return errors.New(t.lines.Prefix())
 }
 
 // patience is how long the last lines and spans may take. Proxies flush them after a second, or five.
-const patience = 10 * time.Second
+const flushTimeout = 10 * time.Second
 
 // all waits until as much has come as there were requests. A proxy that drops more than one in a hundred has it easy.
-func (t *told) all(ctx context.Context, requests int64) error {
+func (t *telemetrySinks) waitForDelivery(ctx context.Context, requests int64) error {
 	wait := func(what string, least int64, count func() int64) error {
-		for end := time.Now().Add(patience); count() < least; {
+		for end := time.Now().Add(flushTimeout); count() < least; {
 			if time.Now().After(end) || ctx.Err() != nil {
 				return fmt.Errorf("%d %s came of %d requests", count(), what, requests)
 			}
@@ -101,8 +101,8 @@ func (t *told) all(ctx context.Context, requests int64) error {
 	}
 	if t.spans != nil {
 		least := requests - requests/100
-		if t.sampled < 100 { // by chance: far more than half of what is expected comes
-			least = int64(float64(requests) * t.sampled / 200)
+		if t.samplePercent < 100 { // by chance: far more than half of what is expected comes
+			least = int64(float64(requests) * t.samplePercent / 200)
 		}
 		spans = wait("spans", least, t.spans.Count)
 	}

@@ -14,20 +14,20 @@ import (
 // wrkRows are loaded by wrk. With a real ztunnel in the variable GOWAYPOINT_LAB_ZTUNNEL, and as root, that is what carries its connections.
 func wrkRows() []Row {
 	return []Row{{
-		Name: "wrk", What: "wrk -t4 -c200, with one HBONE tunnel per connection", run: runWrk,
+		Name: "wrk", Description: "wrk -t4 -c200, with one HBONE tunnel per connection", run: runWrk,
 	}}
 }
 
-func runWrk(ctx context.Context, s *session) error {
+func runWrk(ctx context.Context, s *measurement) error {
 	path, err := load.FindWrk()
 	if errors.Is(err, load.ErrNoWrk) {
-		return &LeftOut{Row: s.sample.Row, Subject: s.sample.Subject, Reason: err.Error()}
+		return &SkipError{Row: s.sample.Row, Subject: s.sample.Subject, Reason: err.Error()}
 	}
 	if err != nil {
 		return err
 	}
-	wrk := load.Wrk{Path: path, Threads: 4, Conns: 200, Host: s.target.Service, Length: backend.BodyLength}
-	if binary := os.Getenv(ztunnel.Env); binary != "" {
+	wrk := load.Wrk{Path: path, Threads: 4, Conns: 200, Host: s.target.Host, MinBodyLength: backend.BodyLength}
+	if binary := os.Getenv(ztunnel.BinaryEnvVar); binary != "" {
 		service, err := netip.ParseAddrPort(s.target.Authority)
 		if err != nil {
 			return err
@@ -37,16 +37,16 @@ func runWrk(ctx context.Context, s *session) error {
 			return err
 		}
 		defer client.Close()
-		wrk.URL, wrk.Inside = "http://"+s.target.Authority+"/", client.Do
+		wrk.URL, wrk.InNamespace = "http://"+s.target.Authority+"/", client.Do
 		r, err := wrk.Run(ctx, s.window())
-		return s.take(r, err)
+		return s.recordResult(r, err)
 	}
-	entry, err := load.NewEntry(netip.AddrPortFrom(s.lab.network(1), 0).String(), s.target)
+	entry, err := load.NewForwarder(netip.AddrPortFrom(s.lab.hostAddr(1), 0).String(), s.target)
 	if err != nil {
 		return err
 	}
 	defer entry.Close()
 	wrk.URL = "http://" + entry.Addr() + "/"
 	r, err := wrk.Run(ctx, s.window())
-	return errors.Join(s.take(r, err), entry.Err())
+	return errors.Join(s.recordResult(r, err), entry.Err())
 }

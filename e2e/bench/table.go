@@ -14,17 +14,17 @@ func (r *Report) Print(w io.Writer) error {
 	for _, s := range r.Summary {
 		m := s.Median
 		row("%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s", s.Row, s.Subject,
-			figure("%.2f", m.CPUMicrosPerReq), figure("%.3f", s.CPU), figure("%.0f", m.RequestsPerSec), figure("%.2f", s.Rate),
-			figure("%.3f", m.P50Micros/1000), figure("%.3f", m.P99Micros/1000), figure("%.3f", s.P99), figure("%.3f", m.P999Micros/1000), figure("%.2f", m.AllocsPerReq),
-			figure("%.2f", m.GigabitsPerSecond), figure("%.0f", m.CPUMicrosPerMegabyte),
-			megabytes(m.Memory.Resident), megabytes(m.Memory.Anonymous), megabytes(m.Memory.Peak), figure("%.3f", s.Memory),
-			figure("%.0f", m.ProxyPercent), figure("%.0f", m.LoadPercent), figure("%.0f", m.OtherPercent),
+			formatOrDash("%.2f", m.CPUMicrosPerReq), formatOrDash("%.3f", s.CPURatio), formatOrDash("%.0f", m.RequestsPerSec), formatOrDash("%.2f", s.RateRatio),
+			formatOrDash("%.3f", m.P50Micros/1000), formatOrDash("%.3f", m.P99Micros/1000), formatOrDash("%.3f", s.P99Ratio), formatOrDash("%.3f", m.P999Micros/1000), formatOrDash("%.2f", m.AllocsPerReq),
+			formatOrDash("%.2f", m.GigabitsPerSecond), formatOrDash("%.0f", m.CPUMicrosPerMegabyte),
+			formatMegabytes(m.Memory.Resident), formatMegabytes(m.Memory.Anonymous), formatMegabytes(m.Memory.Peak), formatOrDash("%.3f", s.MemoryRatio),
+			formatOrDash("%.0f", m.ProxyCPUPercent), formatOrDash("%.0f", m.LoadCPUPercent), formatOrDash("%.0f", m.OtherCPUPercent),
 			fmt.Sprintf("%d/%d", m.UpstreamTunnels, m.UpstreamConnections))
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	for _, e := range r.LeftOut {
+	for _, e := range r.Skipped {
 		if _, err := fmt.Fprintln(w, e.Error()); err != nil {
 			return err
 		}
@@ -32,11 +32,11 @@ func (r *Report) Print(w io.Writer) error {
 	return nil
 }
 
-func figure(format string, v float64) string {
+func formatOrDash(format string, v float64) string {
 	if v == 0 {
 		return "-"
 	}
 	return fmt.Sprintf(format, v)
 }
 
-func megabytes(n int64) string { return figure("%.1f", float64(n)/1e6) }
+func formatMegabytes(n int64) string { return formatOrDash("%.1f", float64(n)/1e6) }

@@ -22,9 +22,9 @@ import (
 )
 
 // demo is `waypoint demo`, with the addresses that it prints.
-type demo struct{ in, admin string }
+type demoURLs struct{ trafficURL, adminURL string }
 
-func startDemo(t *testing.T, flags ...string) demo {
+func startDemo(t *testing.T, flags ...string) demoURLs {
 	t.Helper()
 	binary := os.Getenv("WAYPOINT_BINARY")
 	if binary == "" {
@@ -44,13 +44,13 @@ func startDemo(t *testing.T, flags ...string) demo {
 	})
 	lines := bufio.NewScanner(out)
 	address := regexp.MustCompile(`http://127\.0\.0\.1:\d+`)
-	var d demo
+	var d demoURLs
 	for lines.Scan() {
 		switch line := lines.Text(); {
 		case strings.Contains(line, "  listen   "):
-			d.in = address.FindString(line)
+			d.trafficURL = address.FindString(line)
 		case strings.Contains(line, "admin "):
-			d.admin = address.FindString(line)
+			d.adminURL = address.FindString(line)
 		case strings.Contains(line, "log "):
 			go func() { _, _ = io.Copy(io.Discard, out) }()
 			return d
@@ -61,7 +61,7 @@ func startDemo(t *testing.T, flags ...string) demo {
 }
 
 // This opens a Chromium window. The returned function lists the script errors so far.
-func browser(t *testing.T) (ctx context.Context, mistakes func() []string) {
+func startBrowser(t *testing.T) (ctx context.Context, scriptErrors func() []string) {
 	t.Helper()
 	if _, err := exec.LookPath("chromium"); err != nil {
 		t.Fatal("chromium is not installed; run make install-deps")
@@ -94,7 +94,7 @@ func browser(t *testing.T) (ctx context.Context, mistakes func() []string) {
 }
 
 // do carries out steps in the window.
-func do(ctx context.Context, t *testing.T, steps ...chromedp.Action[chromedp.Void]) {
+func runActions(ctx context.Context, t *testing.T, steps ...chromedp.Action[chromedp.Void]) {
 	t.Helper()
 	if err := chromedp.Do(ctx, steps...); err != nil {
 		t.Fatal(err)
@@ -102,7 +102,7 @@ func do(ctx context.Context, t *testing.T, steps ...chromedp.Action[chromedp.Voi
 }
 
 // read returns the text of a part of the page.
-func read(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
+func readText(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 	t.Helper()
 	text, err := chromedp.Run(ctx, chromedp.TextContent(selector))
 	if err != nil {
@@ -112,87 +112,87 @@ func read(ctx context.Context, t *testing.T, selector chromedp.CSS) string {
 }
 
 // shows waits until a part of the page has a text.
-func shows(ctx context.Context, t *testing.T, selector chromedp.CSS, text string) {
+func waitForText(ctx context.Context, t *testing.T, selector chromedp.CSS, text string) {
 	t.Helper()
 	got := ""
 	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(200 * time.Millisecond) {
-		if got = read(ctx, t, selector); strings.Contains(got, text) {
+		if got = readText(ctx, t, selector); strings.Contains(got, text) {
 			return
 		}
 	}
 	t.Fatalf("%s does not show %q, but\n%s", selector, text, got)
 }
 
-func send(t *testing.T, method, address string, headers http.Header) {
+func sendRequest(t *testing.T, method, address string, headers http.Header) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, address, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
 	r.Header = headers
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = io.Copy(io.Discard, answer.Body)
-	if err := errors.Join(err, answer.Body.Close()); err != nil {
+	_, err = io.Copy(io.Discard, resp.Body)
+	if err := errors.Join(err, resp.Body.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // Somebody opens the page, sees a request that is denied, with the reason, asks for one client's only, and finds service, endpoints and policy.
-func TestPage(t *testing.T) {
+func TestAdminUIShowsRequestsAndServices(t *testing.T) {
 	d := startDemo(t)
-	ctx, mistakes := browser(t)
-	do(ctx, t, chromedp.Navigate(d.admin))
-	shows(ctx, t, "#tap", "Waiting")
-	shows(ctx, t, "#services", "helloworld.default") // the first poll starts the counting
-	send(t, http.MethodPost, d.in+"/hello", nil)
-	shows(ctx, t, "#requests", "403")
-	shows(ctx, t, "#requests", `closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`)
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	waitForText(ctx, t, "#tap", "Waiting")
+	waitForText(ctx, t, "#services", "helloworld.default") // the first poll starts the counting
+	sendRequest(t, http.MethodPost, d.trafficURL+"/hello", nil)
+	waitForText(ctx, t, "#requests", "403")
+	waitForText(ctx, t, "#requests", `closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`)
 
-	do(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"), chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
-	shows(ctx, t, "#tap", "Waiting")
-	send(t, http.MethodGet, d.in+"/hello?by=curl", nil)
-	send(t, http.MethodGet, d.in+"/hello?by=admin", http.Header{"X-Demo-As": {"admin"}})
-	shows(ctx, t, "#requests", "/hello?by=admin")
-	if rows := read(ctx, t, "#requests"); strings.Contains(rows, "by=curl") {
+	runActions(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"), chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
+	waitForText(ctx, t, "#tap", "Waiting")
+	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=curl", nil)
+	sendRequest(t, http.MethodGet, d.trafficURL+"/hello?by=admin", http.Header{"X-Demo-As": {"admin"}})
+	waitForText(ctx, t, "#requests", "/hello?by=admin")
+	if rows := readText(ctx, t, "#requests"); strings.Contains(rows, "by=curl") {
 		t.Errorf("another client's request is shown:\n%s", rows)
 	}
 
-	shows(ctx, t, "#services", "helloworld.default")
+	waitForText(ctx, t, "#services", "helloworld.default")
 	// Center the row first, because the sticky header may cover it.
-	evaluate[bool](ctx, t, `document.querySelector("#services").scrollIntoView({block: "center"}), true`)
-	do(ctx, t, chromedp.Click(chromedp.CSS(`#services button[title^="helloworld.default"]`)))
-	shows(ctx, t, "#services tr.open", "default/allow-get")
-	shows(ctx, t, "#services tr.open", "healthy")
-	shows(ctx, t, "#services tr.open", "default/curl")
-	shows(ctx, t, "#config-summary", "onfiguration")
-	shows(ctx, t, "#problems", "Requests are denied because no ALLOW policy matches")
-	if list := mistakes(); len(list) > 0 {
+	evaluateScript[bool](ctx, t, `document.querySelector("#services").scrollIntoView({block: "center"}), true`)
+	runActions(ctx, t, chromedp.Click(chromedp.CSS(`#services button[title^="helloworld.default"]`)))
+	waitForText(ctx, t, "#services tr.open", "default/allow-get")
+	waitForText(ctx, t, "#services tr.open", "healthy")
+	waitForText(ctx, t, "#services tr.open", "default/curl")
+	waitForText(ctx, t, "#config-summary", "onfiguration")
+	waitForText(ctx, t, "#problems", "Requests are denied because no ALLOW policy matches")
+	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("scripts failed: %q", list)
 	}
 }
 
 // withAnswers is the demo's admin port, of which some pages are others.
-func withAnswers(t *testing.T, d demo, answers map[string]string) (address string) {
+func stubAdminResponses(t *testing.T, d demoURLs, responses map[string]string) (address string) {
 	t.Helper()
-	to, err := url.Parse(d.admin)
+	to, err := url.Parse(d.adminURL)
 	if err != nil {
 		t.Fatal(err)
 	}
 	proxy := httputil.NewSingleHostReverseProxy(to)
 	proxy.FlushInterval = -1
 	front := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer, ok := answers[r.URL.Path]
+		resp, ok := responses[r.URL.Path]
 		switch {
 		case !ok:
 			proxy.ServeHTTP(w, r)
-		case answer == "":
+		case resp == "":
 			http.Error(w, "it is out of order", http.StatusInternalServerError)
 		default:
 			w.Header().Set("Content-Type", "application/json")
-			_, _ = io.WriteString(w, answer)
+			_, _ = io.WriteString(w, resp)
 		}
 	}))
 	t.Cleanup(front.Close) // after the window, which has a connection open
@@ -200,21 +200,21 @@ func withAnswers(t *testing.T, d demo, answers map[string]string) (address strin
 }
 
 // Whatever a service is called, the page shows its name and runs nothing.
-func TestTextStaysText(t *testing.T) {
+func TestServiceNamesAreEscaped(t *testing.T) {
 	const name = "<img src=x onerror=alert(1)>"
 	d := startDemo(t)
-	front := withAnswers(t, d, map[string]string{"/services": `[{"host":"` + name + `","endpoints":1,"healthy":1}]`})
-	ctx, mistakes := browser(t)
-	do(ctx, t, chromedp.Navigate(front))
-	shows(ctx, t, "#services", name)
-	shows(ctx, t, "#tap", "Waiting")
-	send(t, http.MethodGet, d.in+"/"+url.PathEscape(name), nil)
-	send(t, http.MethodGet, d.in+"/hello", http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
-	shows(ctx, t, "#requests", "/")
+	front := stubAdminResponses(t, d, map[string]string{"/services": `[{"host":"` + name + `","endpoints":1,"healthy":1}]`})
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(front))
+	waitForText(ctx, t, "#services", name)
+	waitForText(ctx, t, "#tap", "Waiting")
+	sendRequest(t, http.MethodGet, d.trafficURL+"/"+url.PathEscape(name), nil)
+	sendRequest(t, http.MethodGet, d.trafficURL+"/hello", http.Header{"X-Demo-To": {"helloworld-v1"}, "User-Agent": {name}})
+	waitForText(ctx, t, "#requests", "/")
 	if images, err := chromedp.Run(ctx, chromedp.Evaluate[int](`document.images.length`)); err != nil || images != 0 {
 		t.Errorf("%d images, %v", images, err)
 	}
-	if list := mistakes(); len(list) > 0 {
+	if list := scriptErrors(); len(list) > 0 {
 		t.Errorf("scripts failed: %q", list)
 	}
 }

@@ -17,7 +17,7 @@ import (
 // waitUntil polls a JavaScript expression until it is true.
 func waitUntil(ctx context.Context, t *testing.T, expression string) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !evaluate[bool](ctx, t, "Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !evaluateScript[bool](ctx, t, "Boolean("+expression+")"); time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("still false: %s", expression)
 		}
@@ -42,27 +42,27 @@ func checkLayouts(ctx context.Context, t *testing.T, name string) {
 	t.Helper()
 	for _, width := range []int64{1280, 390} {
 		for _, scheme := range []string{"light", "dark"} {
-			do(ctx, t, chromedp.EmulateViewport(width, 1900), colours(scheme))
-			if n := evaluate[int](ctx, t, `document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
+			runActions(ctx, t, chromedp.EmulateViewport(width, 1900), emulateColorScheme(scheme))
+			if n := evaluateScript[int](ctx, t, `document.documentElement.scrollWidth - document.documentElement.clientWidth`); n > 0 {
 				t.Errorf("the page is %d px too wide for %d px", n, width)
 			}
-			if !evaluate[bool](ctx, t, `document.querySelector("#services tr").children[4].checkVisibility()`) {
+			if !evaluateScript[bool](ctx, t, `document.querySelector("#services tr").children[4].checkVisibility()`) {
 				t.Errorf("the denied column is hidden at %d px", width)
 			}
-			picture(ctx, t, fmt.Sprintf("%s-%d-%s.png", name, width, scheme))
+			saveScreenshot(ctx, t, fmt.Sprintf("%s-%d-%s.png", name, width, scheme))
 		}
 	}
 }
 
 // sendRepeatedly sends requests to the given Services until the test ends.
-func sendRepeatedly(t *testing.T, d demo, services ...string) {
+func sendRepeatedly(t *testing.T, d demoURLs, services ...string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	t.Cleanup(func() { cancel(); <-done })
 	go func() {
 		defer close(done)
 		for i := 0; ctx.Err() == nil; i++ {
-			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, d.in+"/items", http.NoBody)
+			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, d.trafficURL+"/items", http.NoBody)
 			r.Header = http.Header{"X-Demo-To": {services[i%len(services)]}, "X-Demo-As": {"web/frontend"}}
 			if response, err := http.DefaultClient.Do(r); err == nil {
 				_ = response.Body.Close()
@@ -88,36 +88,36 @@ func TestChartsAndMap(t *testing.T) {
 	write(string(manifests))
 	d := startDemo(t, file)
 	sendRepeatedly(t, d, "catalog", "cart", "orders")
-	ctx, scriptErrors := browser(t)
+	ctx, scriptErrors := startBrowser(t)
 	const orders = "orders.shop.svc.cluster.local"
-	do(ctx, t, chromedp.Navigate(d.admin+"/#open="+orders))
+	runActions(ctx, t, chromedp.Navigate(d.adminURL+"/#open="+orders))
 	waitUntil(ctx, t, hasPath(".chart svg.rate .line")+" && "+hasPath(".chart svg.p99 .line")+" && "+hasPath(".sparkline.rate .line"))
-	shows(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
-	shows(ctx, t, "#services tr.open", "has not changed")
+	waitForText(ctx, t, `#services tr[data-key^="cart."]`, "all denied")
+	waitForText(ctx, t, "#services tr.open", "has not changed")
 
 	write(strings.Replace(string(manifests), "replicas: 2", "replicas: 0", 1))
 	waitUntil(ctx, t, hasPath(".chart svg.errors .change"))
-	shows(ctx, t, `#services tr[data-key^="orders."]`, "failing")
+	waitForText(ctx, t, `#services tr[data-key^="orders."]`, "failing")
 	waitUntil(ctx, t, `document.querySelector(".sparkline.errors[aria-label$='100%']")`)
 	for _, result := range []string{"allowed", "denied", "failing"} {
 		waitUntil(ctx, t, fmt.Sprintf(`document.querySelectorAll("#map-edges g.%s").length == 1`, result))
 	}
 
 	click(ctx, t, "#map-edges g.denied")
-	shows(ctx, t, "#map-details", "Policies of cart.shop: shop/no-frontend")
-	shows(ctx, t, "#map-details", "Latest decision by policy shop/no-frontend")
-	shows(ctx, t, "#requests", "denied 403")
-	if rows := read(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
+	waitForText(ctx, t, "#map-details", "Policies of cart.shop: shop/no-frontend")
+	waitForText(ctx, t, "#map-details", "Latest decision by policy shop/no-frontend")
+	waitForText(ctx, t, "#requests", "denied 403")
+	if rows := readText(ctx, t, "#requests"); strings.Contains(rows, "catalog") {
 		t.Errorf("requests of another edge are shown:\n%s", rows)
 	}
 	click(ctx, t, `th[data-column="denied"] button`)
 	checkLayouts(ctx, t, "three")
 
 	// The URL alone restores the view.
-	url := evaluate[string](ctx, t, "location.href")
-	do(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(url))
-	shows(ctx, t, "#map-details", "Policies of cart.shop")
-	shows(ctx, t, "#services tr.open", "Dashed lines mark changes")
+	url := evaluateScript[string](ctx, t, "location.href")
+	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(url))
+	waitForText(ctx, t, "#map-details", "Policies of cart.shop")
+	waitForText(ctx, t, "#services tr.open", "Dashed lines mark changes")
 	waitUntil(ctx, t, `document.querySelector("#services tr").dataset.key.startsWith("cart.")`)
 	waitUntil(ctx, t, `document.querySelector("input[name=client]").value.endsWith("/sa/frontend")`)
 	if list := scriptErrors(); len(list) > 0 {
@@ -166,18 +166,18 @@ func largeMesh(t *testing.T) map[string]string {
 }
 
 func TestChartsAndMapWithManyServices(t *testing.T) {
-	address := withAnswers(t, startDemo(t), largeMesh(t))
-	ctx, scriptErrors := browser(t)
-	do(ctx, t, chromedp.Navigate(address))
-	shows(ctx, t, "#map-note", "of 3300 connections")
-	shows(ctx, t, "#map-services", "api-1050") // the failing one is not left out
+	address := stubAdminResponses(t, startDemo(t), largeMesh(t))
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForText(ctx, t, "#map-note", "of 3300 connections")
+	waitForText(ctx, t, "#map-services", "api-1050") // the failing one is not left out
 	waitUntil(ctx, t, `document.querySelectorAll("#map .node").length <= 24 && document.querySelectorAll("#services tr").length == 50`)
 	waitUntil(ctx, t, hasPath(".sparkline.rate .line"))
 	checkLayouts(ctx, t, "many")
 
 	// A Service far down the list can be opened by its URL, and the map follows.
 	const host = "api-1050.team0.svc.cluster.local"
-	do(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
+	runActions(ctx, t, chromedp.Navigate("about:blank"), chromedp.Navigate(address+"/#search=api-105&open="+host+"&map-service="+host))
 	waitUntil(ctx, t, hasPath(".chart svg.errors .change"))
 	waitUntil(ctx, t, `document.querySelectorAll("#map-edges g.failing").length == 3 && document.querySelectorAll("#map .node").length == 4`)
 	checkLayouts(ctx, t, "many-selected")
@@ -195,9 +195,9 @@ func TestChartsAndMapWithManyServices(t *testing.T) {
 // TestRatesAfterRestart verifies that the totals of a restarted proxy are not
 // subtracted from those of the previous process.
 func TestRatesAfterRestart(t *testing.T) {
-	ctx, _ := browser(t)
-	do(ctx, t, chromedp.Navigate(startDemo(t).admin))
-	evaluate[bool](ctx, t, `import("./model.js").then(model => {
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(startDemo(t).adminURL))
+	evaluateScript[bool](ctx, t, `import("./model.js").then(model => {
 		const top = (since, at, n) => ({
 			since: new Date(1000 * since).toISOString(), at: new Date(1000 * at).toISOString(),
 			routes: [{service: "a", port: 80, route: "r", requests: n, errors: 0, denied: 0}],
@@ -209,7 +209,7 @@ func TestRatesAfterRestart(t *testing.T) {
 		}).join(" ");
 	}), true`)
 	waitUntil(ctx, t, "window.rates")
-	if got, want := evaluate[string](ctx, t, "window.rates"), "50 10 4 10"; got != want {
+	if got, want := evaluateScript[string](ctx, t, "window.rates"), "50 10 4 10"; got != want {
 		t.Errorf("rates = %s, want %s", got, want)
 	}
 }

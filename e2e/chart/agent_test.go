@@ -18,7 +18,7 @@ import (
 )
 
 // start does what the kubelet does with a pod, and gives the result to our agent.
-func start(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
+func bootstrapFromPod(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	t.Helper()
 	pod := d.Spec.Template
 	c := pod.Spec.Containers[0]
@@ -27,7 +27,7 @@ func start(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 		"spec.nodeName": "node-1", "status.podIP": "10.244.1.7", "status.hostIP": "172.18.0.2", "metadata.labels['zone']": "a",
 	}
 	resources := map[string]string{"limits.cpu": fmt.Sprint(c.Resources.Limits.Cpu().Value()), "limits.memory": fmt.Sprint(c.Resources.Limits.Memory().Value())}
-	o := bootstrap.Options{Root: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) { return nil, nil }}
+	o := bootstrap.Options{RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) { return nil, nil }}
 	env := map[string]string{}
 	for _, e := range c.Env {
 		value := e.Value
@@ -51,14 +51,14 @@ func start(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 		}
 		o.Args = append(o.Args, arg)
 	}
-	info := mountOf(t, pod.Spec, "istio-podinfo")
-	for _, item := range volumeOf(t, pod.Spec, "istio-podinfo").DownwardAPI.Items {
+	info := mountPath(t, pod.Spec, "istio-podinfo")
+	for _, item := range findVolume(t, pod.Spec, "istio-podinfo").DownwardAPI.Items {
 		var text strings.Builder
-		of := map[string]map[string]string{"metadata.labels": pod.Labels, "metadata.annotations": pod.Annotations}[item.FieldRef.FieldPath]
-		for k, v := range of {
+		source := map[string]map[string]string{"metadata.labels": pod.Labels, "metadata.annotations": pod.Annotations}[item.FieldRef.FieldPath]
+		for k, v := range source {
 			fmt.Fprintf(&text, "%s=%q\n", k, v)
 		}
-		file := filepath.Join(o.Root, info, item.Path)
+		file := filepath.Join(o.RootDir, info, item.Path)
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +73,7 @@ func start(t *testing.T, d *appsv1.Deployment) *bootstrap.Bootstrap {
 	return b
 }
 
-func mountOf(t *testing.T, pod corev1.PodSpec, volume string) string {
+func mountPath(t *testing.T, pod corev1.PodSpec, volume string) string {
 	t.Helper()
 	for _, m := range pod.Containers[0].VolumeMounts {
 		if m.Name == volume {
@@ -84,7 +84,7 @@ func mountOf(t *testing.T, pod corev1.PodSpec, volume string) string {
 	return ""
 }
 
-func volumeOf(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
+func findVolume(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 	t.Helper()
 	for _, v := range pod.Volumes {
 		if v.Name == name {
@@ -96,12 +96,12 @@ func volumeOf(t *testing.T, pod corev1.PodSpec, name string) corev1.Volume {
 }
 
 // Our agent takes the pod of every example, as the waypoint that the chart says, and has nothing to complain of.
-func TestAgentTakesThePod(t *testing.T) {
-	for name, values := range examples(t) {
+func TestAgentAcceptsRenderedPod(t *testing.T) {
+	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {
 			_, objects := mustRender(t, values)
 			for _, d := range objects.Deployments {
-				b := start(t, d)
+				b := bootstrapFromPod(t, d)
 				account := d.Spec.Template.Spec.ServiceAccountName
 				if want := fmt.Sprintf("waypoint~10.244.1.7~%s-5d9c-x7.%s~%s.svc.cluster.local", d.Name, d.Namespace, d.Namespace); b.Node.GetId() != want {
 					t.Errorf("node %s, want %s", b.Node.GetId(), want)
@@ -113,26 +113,26 @@ func TestAgentTakesThePod(t *testing.T) {
 					t.Errorf("identity %s/%s", c.Namespace, c.ServiceAccount)
 				}
 				for _, r := range b.Reports {
-					if r.Loud {
+					if r.Warn {
 						t.Errorf("our agent warns: %+v", r)
 					}
 				}
-				token := mountOf(t, d.Spec.Template.Spec, "istio-token") + "/" + volumeOf(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
-				if strings.TrimPrefix(b.Discovery.TokenFile, b.Root) != token {
+				token := mountPath(t, d.Spec.Template.Spec, "istio-token") + "/" + findVolume(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
+				if strings.TrimPrefix(b.Discovery.TokenFile, b.RootDir) != token {
 					t.Errorf("the agent reads the token from %s, the pod has it at %s", b.Discovery.TokenFile, token)
 				}
 				grace := time.Duration(*d.Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second
 				if b.Drain.Termination >= grace || b.Drain.Minimum >= grace {
 					t.Errorf("the drain %+v does not end before the pod is killed after %s", b.Drain, grace)
 				}
-				knownProxyConfig(t, d)
+				checkProxyConfig(t, d)
 			}
 		})
 	}
 }
 
 // knownProxyConfig: a misspelt field in PROXY_CONFIG would be reported by the agent; the examples must have none.
-func knownProxyConfig(t *testing.T, d *appsv1.Deployment) {
+func checkProxyConfig(t *testing.T, d *appsv1.Deployment) {
 	t.Helper()
 	for _, e := range d.Spec.Template.Spec.Containers[0].Env {
 		if e.Name == "PROXY_CONFIG" {
@@ -146,7 +146,7 @@ func knownProxyConfig(t *testing.T, d *appsv1.Deployment) {
 }
 
 // What the values say of the mesh and of the drain is what the agent understands.
-func TestAgentUnderstands(t *testing.T) {
+func TestValuesReachAgent(t *testing.T) {
 	_, objects := mustRender(t, `
 istio: {revision: canary, namespace: mesh, trustDomain: example.org, meshID: m, clusterName: east, network: n1, caAddress: "ca.example:443"}
 waypoints:
@@ -161,9 +161,9 @@ waypoints:
     podAnnotations: {note: 'a "quoted" one: {}'}
 `)
 	d := objects.Deployments["shop/waypoint"]
-	b := start(t, d)
+	b := bootstrapFromPod(t, d)
 	meta := b.Node.GetMetadata().GetFields()
-	for what, pair := range map[string][2]string{
+	for setting, pair := range map[string][2]string{
 		"xDS":           {b.Discovery.Address, "istiod-canary.mesh.svc:15012"},
 		"server name":   {b.Discovery.ServerName, "istiod-canary.mesh.svc"},
 		"CA":            {b.Identity.CSR.Address, "ca.example:443"},
@@ -178,13 +178,13 @@ waypoints:
 		"annotation":    {b.Annotations["note"], `a "quoted" one: {}`},
 		"revision":      {b.Annotations["istio.io/rev"], "canary"},
 		"drain":         {fmt.Sprintf("%t %s %s", b.Drain.ExitOnZero, b.Drain.Minimum, b.Drain.Termination), "true 7s 11s"},
-		"connections":   {fmt.Sprint(b.Life), "{10m0s 20 100000}"},
-		"gateways":      {fmt.Sprint(b.Gateways), "[cluster.local/ns/ingress/sa/gateway example.org/ns/edge/*]"},
+		"connections":   {fmt.Sprint(b.ConnectionLifetime), "{10m0s 20 100000}"},
+		"gateways":      {fmt.Sprint(b.TrustedGateways), "[cluster.local/ns/ingress/sa/gateway example.org/ns/edge/*]"},
 		"threads":       {fmt.Sprint(b.Concurrency), "3"}, // the CPU limit, rounded up
 		"log":           {fmt.Sprintf("%t %q %q", b.Flags.LogAsJSON, b.Flags.LogOutputLevel, b.Flags.ProxyComponentLogLevel), `true "all:debug" ""`},
 	} {
 		if pair[0] != pair[1] {
-			t.Errorf("%s: the agent has %q, want %q", what, pair[0], pair[1])
+			t.Errorf("%s: the agent has %q, want %q", setting, pair[0], pair[1])
 		}
 	}
 	if g := objects.Gateways["shop/waypoint"]; g.Labels["istio.io/rev"] != "canary" {

@@ -28,12 +28,12 @@ import (
 var update = flag.Bool("update", false, "rewrite testdata/*.golden.yaml")
 
 const (
-	release = "demo"
-	ns      = "shop"
+	releaseName      = "demo"
+	releaseNamespace = "shop"
 )
 
 // examples are the values that users are shown, and the defaults.
-func examples(t *testing.T) map[string]string {
+func exampleValues(t *testing.T) map[string]string {
 	t.Helper()
 	files, err := fs.Glob(charts.Waypoint(), "examples/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -52,7 +52,7 @@ func examples(t *testing.T) map[string]string {
 
 func mustRender(t *testing.T, values string) (Rendered, Objects) {
 	t.Helper()
-	r, err := Render(t.Context(), charts.Waypoint(), release, ns, values)
+	r, err := Render(t.Context(), charts.Waypoint(), releaseName, releaseNamespace, values)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,11 +64,11 @@ func mustRender(t *testing.T, values string) (Rendered, Objects) {
 }
 
 // Every example is what an API server would take, fits together, and is what it was when somebody last looked at it.
-func TestExamples(t *testing.T) {
-	for name, values := range examples(t) {
+func TestExamplesMatchGolden(t *testing.T) {
+	for name, values := range exampleValues(t) {
 		t.Run(name, func(t *testing.T) {
 			r, objects := mustRender(t, values)
-			fitsTogether(t, objects)
+			checkConsistency(t, objects)
 			got := strings.Join(r.Manifests, "\n---\n") + "\n---\n# NOTES\n" + regexp.MustCompile(`(?m)^`).ReplaceAllString(strings.TrimSpace(r.Notes), "# ") + "\n"
 			golden := filepath.Join("testdata", name+".golden.yaml")
 			if *update {
@@ -88,21 +88,21 @@ func TestExamples(t *testing.T) {
 	}
 }
 
-func fitsTogether(t *testing.T, o Objects) {
+func checkConsistency(t *testing.T, o Objects) {
 	t.Helper()
 	if len(o.Deployments) == 0 || len(o.Services) != len(o.Deployments) || len(o.Gateways) != len(o.Deployments) {
 		t.Fatalf("%d Deployments, %d Services, %d Gateways: want one of each per waypoint", len(o.Deployments), len(o.Services), len(o.Gateways))
 	}
 	for key, d := range o.Deployments {
 		pod := labels.Set(d.Spec.Template.Labels)
-		selects := func(what string, selector *metav1.LabelSelector) {
+		selects := func(owner string, selector *metav1.LabelSelector) {
 			s, err := metav1.LabelSelectorAsSelector(selector)
 			if err != nil || s.Empty() || !s.Matches(pod) {
-				t.Errorf("%s: %s does not select the pods: %v %v", key, what, selector, err)
+				t.Errorf("%s: %s does not select the pods: %v %v", key, owner, selector, err)
 			}
 			for other, od := range o.Deployments {
 				if other != key && od.Namespace == d.Namespace && s.Matches(labels.Set(od.Spec.Template.Labels)) {
-					t.Errorf("%s: %s selects the pods of %s", key, what, other)
+					t.Errorf("%s: %s selects the pods of %s", key, owner, other)
 				}
 			}
 		}
@@ -125,19 +125,19 @@ func fitsTogether(t *testing.T, o Objects) {
 				}
 			}
 		}
-		if b, ok := o.Budgets[key]; ok {
+		if b, ok := o.DisruptionBudgets[key]; ok {
 			selects("the PDB", b.Spec.Selector)
 			if (b.Spec.MinAvailable == nil) == (b.Spec.MaxUnavailable == nil) {
 				t.Errorf("%s: the PDB has %v and %v", key, b.Spec.MinAvailable, b.Spec.MaxUnavailable)
 			}
 		}
-		namedOnce(t, key, d.Spec.Template.Spec)
-		gatewayNamesService(t, o.Gateways[key], o.Services[key])
+		checkUniqueNames(t, key, d.Spec.Template.Spec)
+		checkGatewayAddress(t, o.Gateways[key], o.Services[key])
 	}
 }
 
 // namedOnce: strict decoding does not see two entries of one name in a list that is a map by name.
-func namedOnce(t *testing.T, key string, pod corev1.PodSpec) {
+func checkUniqueNames(t *testing.T, key string, pod corev1.PodSpec) {
 	t.Helper()
 	seen := map[string]bool{}
 	once := func(kind, name string) {
@@ -164,7 +164,7 @@ func namedOnce(t *testing.T, key string, pod corev1.PodSpec) {
 
 // A single address of type Hostname is what makes istiod leave the Deployment to us; it must be the Service with the
 // HBONE port, by which istiod finds the pods.
-func gatewayNamesService(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) {
+func checkGatewayAddress(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) {
 	t.Helper()
 	if g.Spec.GatewayClassName != "istio-waypoint" || len(g.Spec.Addresses) != 1 {
 		t.Fatalf("%s: class %s, addresses %v", g.Name, g.Spec.GatewayClassName, g.Spec.Addresses)
@@ -190,15 +190,15 @@ func gatewayNamesService(t *testing.T, g *gatewayv1.Gateway, s *corev1.Service) 
 }
 
 // What watches and guards the pods finds them, and further objects come as they are.
-func TestAround(t *testing.T) {
+func TestAuxiliaryObjects(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {podMonitor: {enabled: true, labels: {release: prometheus}, interval: 15s}, networkPolicy: {enabled: true}}
 waypoints: [{name: a}, {name: b, podMonitor: {enabled: false}, networkPolicy: {enabled: false}}]
 extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespace: shop}, data: {a: "1"}}]
 `)
-	m, n := o.Monitors["shop/a"], o.Networks["shop/a"]
-	if m == nil || n == nil || len(o.Monitors)+len(o.Networks) != 2 {
-		t.Fatalf("monitors %v, network policies %v", o.Monitors, o.Networks)
+	m, n := o.PodMonitors["shop/a"], o.NetworkPolicies["shop/a"]
+	if m == nil || n == nil || len(o.PodMonitors)+len(o.NetworkPolicies) != 2 {
+		t.Fatalf("monitors %v, network policies %v", o.PodMonitors, o.NetworkPolicies)
 	}
 	pod := o.Deployments["shop/a"].Spec.Template
 	for _, selector := range []*metav1.LabelSelector{&m.Spec.Selector, &n.Spec.PodSelector} {
@@ -219,7 +219,7 @@ extraObjects: [{apiVersion: v1, kind: ConfigMap, metadata: {name: mine, namespac
 }
 
 // What an entry of the list says wins over the defaults, also where it says false, 0 or nothing.
-func TestOverrides(t *testing.T) {
+func TestWaypointOverridesDefaults(t *testing.T) {
 	_, o := mustRender(t, `
 defaults: {hpa: {enabled: true}, pdb: {enabled: true}, logging: {json: true, component: x}, podLabels: {a: b}, tolerations: [{operator: Exists}], replicas: 4}
 waypoints:
@@ -231,7 +231,7 @@ waypoints:
 	if a == nil || b == nil || c == nil {
 		t.Fatalf("got %v", o.Deployments)
 	}
-	if o.Autoscalers["shop/a"] == nil || o.Budgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil || o.Budgets["other/b"] != nil {
+	if o.Autoscalers["shop/a"] == nil || o.DisruptionBudgets["shop/a"] == nil || o.Autoscalers["other/b"] != nil || o.DisruptionBudgets["other/b"] != nil {
 		t.Error("hpa and pdb: a has both, b none")
 	}
 	if *b.Spec.Replicas != 0 {
@@ -250,8 +250,8 @@ waypoints:
 	if l := b.Spec.Template.Labels; l["a"] != "b" || l["c"] != "d" {
 		t.Error("objects are merged:", l)
 	}
-	if o.Accounts["other/b"] == nil || o.Accounts["other/c"] != nil || c.Spec.Template.Spec.ServiceAccountName != "b" {
-		t.Error("c runs as b, which b creates:", o.Accounts)
+	if o.ServiceAccounts["other/b"] == nil || o.ServiceAccounts["other/c"] != nil || c.Spec.Template.Spec.ServiceAccountName != "b" {
+		t.Error("c runs as b, which b creates:", o.ServiceAccounts)
 	}
 	if r := c.Spec.Template.Spec.Containers[0].Resources; r.Requests.Cpu().String() != "1500m" || r.Limits.Cpu().String() != "2" {
 		t.Error("c:", r)
@@ -279,13 +279,13 @@ func TestDashboards(t *testing.T) {
 
 // The alerts are a PrometheusRule, if it is asked for, with the groups of the file that Prometheus itself takes; e2e/metrics loads that.
 func TestAlerts(t *testing.T) {
-	if _, o := mustRender(t, ""); len(o.Rules) != 0 {
-		t.Errorf("not asked for: %v", o.Rules)
+	if _, o := mustRender(t, ""); len(o.PrometheusRules) != 0 {
+		t.Errorf("not asked for: %v", o.PrometheusRules)
 	}
 	_, o := mustRender(t, `prometheusRule: {enabled: true, namespace: monitoring, labels: {release: prometheus}}`)
-	r := o.Rules["monitoring/demo-gowaypoint"]
+	r := o.PrometheusRules["monitoring/demo-gowaypoint"]
 	if r == nil || r.Labels["release"] != "prometheus" {
-		t.Fatalf("got %v", o.Rules)
+		t.Fatalf("got %v", o.PrometheusRules)
 	}
 	raw, err := fs.ReadFile(charts.Waypoint(), "alerts.yaml")
 	if err != nil {
@@ -298,7 +298,7 @@ func TestAlerts(t *testing.T) {
 }
 
 // Helm opens the package of a release, finds the chart in it that this folder has, and the version that was asked for.
-func TestPackage(t *testing.T) {
+func TestHelmLoadsReleasePackage(t *testing.T) {
 	dir := t.TempDir()
 	packed := filepath.Join(dir, "waypoint-9.8.7.tgz")
 	c := exec.CommandContext(t.Context(), "go", "run", "github.com/gowaypoint/gowaypoint/charts/image", "-chart", packed, "-tag", "charts/waypoint:9.8.7", "-out", filepath.Join(dir, "chart.tar"))
@@ -309,7 +309,7 @@ func TestPackage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want, err := load(charts.Waypoint())
+	want, err := loadChart(charts.Waypoint())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,16 +18,16 @@ import (
 
 // Objects are the decoded objects of a chart, each kind by "namespace/name".
 type Objects struct {
-	Deployments map[string]*appsv1.Deployment
-	Services    map[string]*corev1.Service
-	Accounts    map[string]*corev1.ServiceAccount
-	Gateways    map[string]*gatewayv1.Gateway
-	Autoscalers map[string]*autoscalingv2.HorizontalPodAutoscaler
-	Budgets     map[string]*policyv1.PodDisruptionBudget
-	ConfigMaps  map[string]*corev1.ConfigMap
-	Networks    map[string]*networkingv1.NetworkPolicy
-	Monitors    map[string]*PodMonitor
-	Rules       map[string]*PrometheusRule
+	Deployments       map[string]*appsv1.Deployment
+	Services          map[string]*corev1.Service
+	ServiceAccounts   map[string]*corev1.ServiceAccount
+	Gateways          map[string]*gatewayv1.Gateway
+	Autoscalers       map[string]*autoscalingv2.HorizontalPodAutoscaler
+	DisruptionBudgets map[string]*policyv1.PodDisruptionBudget
+	ConfigMaps        map[string]*corev1.ConfigMap
+	NetworkPolicies   map[string]*networkingv1.NetworkPolicy
+	PodMonitors       map[string]*PodMonitor
+	PrometheusRules   map[string]*PrometheusRule
 }
 
 // PrometheusRule is what the chart uses of the Prometheus operator's kind. Its groups are those of a rule file of Prometheus.
@@ -61,15 +61,15 @@ func Decode(manifests []string) (Objects, error) {
 	}
 	decoder := serializer.NewCodecFactory(scheme, serializer.EnableStrict).UniversalDeserializer()
 	out := Objects{
-		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{}, Accounts: map[string]*corev1.ServiceAccount{},
+		Deployments: map[string]*appsv1.Deployment{}, Services: map[string]*corev1.Service{}, ServiceAccounts: map[string]*corev1.ServiceAccount{},
 		Gateways: map[string]*gatewayv1.Gateway{}, Autoscalers: map[string]*autoscalingv2.HorizontalPodAutoscaler{},
-		Budgets: map[string]*policyv1.PodDisruptionBudget{}, ConfigMaps: map[string]*corev1.ConfigMap{},
-		Networks: map[string]*networkingv1.NetworkPolicy{}, Monitors: map[string]*PodMonitor{}, Rules: map[string]*PrometheusRule{},
+		DisruptionBudgets: map[string]*policyv1.PodDisruptionBudget{}, ConfigMaps: map[string]*corev1.ConfigMap{},
+		NetworkPolicies: map[string]*networkingv1.NetworkPolicy{}, PodMonitors: map[string]*PodMonitor{}, PrometheusRules: map[string]*PrometheusRule{},
 	}
 	for _, text := range manifests {
-		if operators, err := out.operators(text); err != nil {
+		if handled, err := out.decodePrometheusObject(text); err != nil {
 			return Objects{}, fmt.Errorf("%w in\n%s", err, text)
-		} else if operators {
+		} else if handled {
 			continue
 		}
 		object, kind, err := decoder.Decode([]byte(text), nil, nil)
@@ -78,21 +78,21 @@ func Decode(manifests []string) (Objects, error) {
 		}
 		switch o := object.(type) {
 		case *appsv1.Deployment:
-			err = put(out.Deployments, o.Namespace, o.Name, o)
+			err = putUnique(out.Deployments, o.Namespace, o.Name, o)
 		case *corev1.Service:
-			err = put(out.Services, o.Namespace, o.Name, o)
+			err = putUnique(out.Services, o.Namespace, o.Name, o)
 		case *corev1.ServiceAccount:
-			err = put(out.Accounts, o.Namespace, o.Name, o)
+			err = putUnique(out.ServiceAccounts, o.Namespace, o.Name, o)
 		case *gatewayv1.Gateway:
-			err = put(out.Gateways, o.Namespace, o.Name, o)
+			err = putUnique(out.Gateways, o.Namespace, o.Name, o)
 		case *autoscalingv2.HorizontalPodAutoscaler:
-			err = put(out.Autoscalers, o.Namespace, o.Name, o)
+			err = putUnique(out.Autoscalers, o.Namespace, o.Name, o)
 		case *policyv1.PodDisruptionBudget:
-			err = put(out.Budgets, o.Namespace, o.Name, o)
+			err = putUnique(out.DisruptionBudgets, o.Namespace, o.Name, o)
 		case *networkingv1.NetworkPolicy:
-			err = put(out.Networks, o.Namespace, o.Name, o)
+			err = putUnique(out.NetworkPolicies, o.Namespace, o.Name, o)
 		case *corev1.ConfigMap:
-			err = put(out.ConfigMaps, o.Namespace, o.Name, o)
+			err = putUnique(out.ConfigMaps, o.Namespace, o.Name, o)
 		default:
 			err = fmt.Errorf("kind %s is not one that the chart makes", kind)
 		}
@@ -104,25 +104,25 @@ func Decode(manifests []string) (Objects, error) {
 }
 
 // operators takes an object of the Prometheus operator, and tells whether it was one.
-func (o Objects) operators(text string) (bool, error) {
+func (o Objects) decodePrometheusObject(text string) (bool, error) {
 	switch {
 	case strings.Contains(text, "\nkind: PodMonitor\n"):
 		m := &PodMonitor{}
 		if err := yaml.UnmarshalStrict([]byte(text), m); err != nil {
 			return false, err
 		}
-		return true, put(o.Monitors, m.Namespace, m.Name, m)
+		return true, putUnique(o.PodMonitors, m.Namespace, m.Name, m)
 	case strings.Contains(text, "\nkind: PrometheusRule\n"):
 		r := &PrometheusRule{}
 		if err := yaml.UnmarshalStrict([]byte(text), r); err != nil {
 			return false, err
 		}
-		return true, put(o.Rules, r.Namespace, r.Name, r)
+		return true, putUnique(o.PrometheusRules, r.Namespace, r.Name, r)
 	}
 	return false, nil
 }
 
-func put[T any](to map[string]T, namespace, name string, object T) error {
+func putUnique[T any](to map[string]T, namespace, name string, object T) error {
 	key := namespace + "/" + name
 	if _, ok := to[key]; ok {
 		return fmt.Errorf("%T %s is there twice", object, key)

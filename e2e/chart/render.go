@@ -32,7 +32,7 @@ type Rendered struct {
 // Render renders a chart, the files of its directory, for a release in namespace. Values is YAML; "" takes the defaults. Errors are Helm's: the schema's,
 // and those of the chart's own checks.
 func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (Rendered, error) {
-	loaded, err := load(dir)
+	loaded, err := loadChart(dir)
 	if err != nil {
 		return Rendered{}, err
 	}
@@ -71,7 +71,7 @@ func Render(ctx context.Context, dir fs.FS, release, namespace, values string) (
 	return out, nil
 }
 
-func load(dir fs.FS) (*chartv2.Chart, error) {
+func loadChart(dir fs.FS) (*chartv2.Chart, error) {
 	var files []*archive.BufferedFile
 	err := fs.WalkDir(dir, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {

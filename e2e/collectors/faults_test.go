@@ -16,7 +16,7 @@ import (
 )
 
 // patient are providers that wait for a minute: longer than any test, so that a request which waited for its collector would show.
-const patient = `
+const longTimeoutProviders = `
 extensionProviders:
 - name: zipkin
   zipkin: {service: zipkin.obs.svc.cluster.local, port: 9411, timeout: 60s}
@@ -27,11 +27,11 @@ extensionProviders:
 `
 
 // fates are the waypoint's metrics of spans.
-type fates struct{ sent, dropped, failed int }
+type spanCounts struct{ sent, dropped, failed int }
 
 var spanMetric = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(?:\{\S*\})? (\d+)$`)
 
-func fatesOf(t *testing.T, m *fake.Mesh) (f fates) {
+func readSpanCounts(t *testing.T, m *fake.Mesh) (f spanCounts) {
 	t.Helper()
 	var text strings.Builder
 	testutil.NoError(t, m.Server.Registry().WriteProxy(&text))
@@ -47,32 +47,32 @@ func fatesOf(t *testing.T, m *fake.Mesh) (f fates) {
 	return f
 }
 
-func (f fates) since(earlier fates) fates {
-	return fates{f.sent - earlier.sent, f.dropped - earlier.dropped, f.failed - earlier.failed}
+func (f spanCounts) sub(earlier spanCounts) spanCounts {
+	return spanCounts{f.sent - earlier.sent, f.dropped - earlier.dropped, f.failed - earlier.failed}
 }
 
 // Whatever a collector does, requests are served, and the waypoint's metrics say what became of each span.
 func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
-	places := map[string]*process{}
-	images, telemetry := map[string]fake.Image{"otlp-tls": forward(portalloc.Address(t)), "als": forward(portalloc.Address(t))}, ""
-	speaks := []string{"zipkin", "grpc", "http"}
-	for i, kind := range speaks {
-		p := &process{speaks: kind, address: portalloc.Address(t), spans: map[string]bool{}}
-		places[kind] = p
-		images[map[string]string{"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http"}[kind]] = forward(p.address)
+	collectors := map[string]*collectorProcess{}
+	images, telemetry := map[string]fake.Image{"otlp-tls": forwardingImage(portalloc.Address(t)), "als": forwardingImage(portalloc.Address(t))}, ""
+	protocols := []string{"zipkin", "grpc", "http"}
+	for i, kind := range protocols {
+		p := &collectorProcess{protocol: kind, address: portalloc.Address(t), spans: map[string]bool{}}
+		collectors[kind] = p
+		images[map[string]string{"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http"}[kind]] = forwardingImage(p.address)
 		name := "app-" + kind
-		telemetry += replace(service, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracing(name, kind)
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, kind)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) //nolint:gosec // of this test
 		}
 	}
-	m := fake.Start(t, fake.Options{Manifests: observability + telemetry, MeshConfig: patient, Images: images})
+	m := fake.Start(t, fake.Options{Manifests: collectorManifests + telemetry, MeshConfig: longTimeoutProviders, Images: images})
 	// Those that never answer come last: what waits for them would be counted with what others do.
-	for _, fault := range []func(*testing.T, *fake.Mesh, *process, func(int)){killed, busy, slow, silent} {
-		for i, kind := range speaks {
-			client := m.Client("sleep").HTTP(fmt.Sprintf("10.96.8.%d:80", i+1), false)
-			fault(t, m, places[kind], func(n int) {
+	for _, fault := range []func(*testing.T, *fake.Mesh, *collectorProcess, func(int)){testCollectorKilled, testCollectorBusy, testCollectorSlow, testCollectorUnresponsive} {
+		for i, kind := range protocols {
+			client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.8.%d:80", i+1), false)
+			fault(t, m, collectors[kind], func(n int) {
 				t.Helper()
 				for range n {
 					resp, err := client.Get("http://app/")
@@ -90,72 +90,72 @@ func TestCollectorFaults(t *testing.T) {
 }
 
 // killed: a collector dies and is started again. It gets all spans, those that were on their way or came meanwhile included.
-func killed(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
-	before := fatesOf(t, m)
-	p.start(t, takes)
-	ask(150)
-	fake.Eventually(t, p.speaks+": the spans arrive", func() error { return want(p.taken(), 150) })
-	ask(50) // of which some may be on their way
+func testCollectorKilled(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
+	before := readSpanCounts(t, m)
+	p.start(t, behaviorAccept)
+	sendRequests(150)
+	fake.Eventually(t, p.protocol+": the spans arrive", func() error { return checkEqual(p.spanCount(), 150) })
+	sendRequests(50) // of which some may be on their way
 	p.kill()
-	ask(50)
-	p.start(t, takes)
-	ask(50)
-	fake.Eventually(t, p.speaks+": all spans arrive", func() error { return want(fatesOf(t, m).since(before), fates{sent: 300}) })
+	sendRequests(50)
+	p.start(t, behaviorAccept)
+	sendRequests(50)
+	fake.Eventually(t, p.protocol+": all spans arrive", func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 300}) })
 	p.kill() // all that it has told is read then
-	if err := want(p.taken(), 300); err != nil {
-		t.Errorf("%s: %v", p.speaks, err)
+	if err := checkEqual(p.spanCount(), 300); err != nil {
+		t.Errorf("%s: %v", p.protocol, err)
 	}
 }
 
 // busy: what a collector does not take now waits for the next one at its address. What it refuses for good is counted as failed.
-func busy(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
-	for _, does := range []string{refuses, exhausted} {
-		before, taken := fatesOf(t, m), p.taken()
-		p.start(t, does)
-		ask(30)
-		if p.speaks == "zipkin" || p.speaks == "grpc" && does == exhausted { // 500, and RESOURCE_EXHAUSTED without RetryInfo
-			fake.Eventually(t, p.speaks+": a collector that "+does, func() error { return want(fatesOf(t, m).since(before), fates{failed: 30}) })
+func testCollectorBusy(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
+	for _, behavior := range []string{behaviorReject, behaviorExhausted} {
+		before, received := readSpanCounts(t, m), p.spanCount()
+		p.start(t, behavior)
+		sendRequests(30)
+		if p.protocol == "zipkin" || p.protocol == "grpc" && behavior == behaviorExhausted { // 500, and RESOURCE_EXHAUSTED without RetryInfo
+			fake.Eventually(t, p.protocol+": a collector that "+behavior, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{failed: 30}) })
 			p.kill()
 			continue
 		}
-		fake.Eventually(t, p.speaks+": it is asked twice", func() error {
-			if n := p.refused(); n < 2 {
+		fake.Eventually(t, p.protocol+": it is asked twice", func() error {
+			if n := p.rejectionCount(); n < 2 {
 				return fmt.Errorf("%d times", n)
 			}
 			return nil
 		})
 		p.kill()
-		p.start(t, takes)
-		fake.Eventually(t, p.speaks+": after a collector that "+does, func() error { return want(fatesOf(t, m).since(before), fates{sent: 30}) })
+		p.start(t, behaviorAccept)
+		fake.Eventually(t, p.protocol+": after a collector that "+behavior, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 30}) })
 		p.kill()
-		if err := want(p.taken()-taken, 30); err != nil {
-			t.Errorf("%s: %v", p.speaks, err)
+		if err := checkEqual(p.spanCount()-received, 30); err != nil {
+			t.Errorf("%s: %v", p.protocol, err)
 		}
 	}
 }
 
 // slow: batches grow, and all spans arrive.
-func slow(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
-	before, taken := fatesOf(t, m), p.taken()
-	p.start(t, isSlow)
-	ask(900)
-	fake.Eventually(t, p.speaks+": a collector that "+isSlow, func() error { return want(fatesOf(t, m).since(before), fates{sent: 900}) })
+func testCollectorSlow(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
+	before, received := readSpanCounts(t, m), p.spanCount()
+	p.start(t, behaviorSlow)
+	sendRequests(900)
+	fake.Eventually(t, p.protocol+": a collector that "+behaviorSlow, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{sent: 900}) })
 	p.kill()
-	if err := want(p.taken()-taken, 900); err != nil {
+	if err := checkEqual(p.spanCount()-received, 900); err != nil {
 		t.Error(err)
 	}
 }
 
 // silent: no request waits for a collector that never answers, and no more spans are kept than the queue holds, 1024, with the batch that is on its way.
-func silent(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
-	before := fatesOf(t, m)
-	p.start(t, isSilent)
+func testCollectorUnresponsive(t *testing.T, m *fake.Mesh, p *collectorProcess, sendRequests func(int)) {
+	before := readSpanCounts(t, m)
+	p.start(t, behaviorUnresponsive)
 	const n = 2000
-	ask(n)
-	fake.Eventually(t, p.speaks+": a collector that "+isSilent, func() error { return want(fatesOf(t, m).since(before), fates{dropped: n - 1024}) })
+	sendRequests(n)
+	fake.Eventually(t, p.protocol+": a collector that "+behaviorUnresponsive, func() error { return checkEqual(readSpanCounts(t, m).sub(before), spanCounts{dropped: n - 1024}) })
 }
 
-func want[T comparable](got, want T) error {
+func checkEqual[T comparable](got, want T) error {
 	if got != want {
 		return fmt.Errorf("%+v, want %+v", got, want)
 	}

@@ -15,9 +15,9 @@ import (
 
 // One request and one TCP session are told of to each log service that a Telemetry resource names: Envoy's access log services, which
 // are reached by HBONE, and an OpenTelemetry collector.
-func TestLogServices(t *testing.T) {
+func TestAccessLogsReachEachProvider(t *testing.T) {
 	t.Parallel()
-	m, c, als := mesh(t, `
+	m, c, als := startMesh(t, `
 ---
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -27,7 +27,7 @@ spec:
   accessLogging:
   - providers: [{name: http-als}, {name: tcp-als}, {name: otel-logs}]
 `, nil)
-	client := m.Client("sleep").HTTP("10.96.0.11:80", false)
+	client := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
 	req, err := http.NewRequest(http.MethodGet, "http://echo-v1/logged", nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-User", "alice")
@@ -36,7 +36,7 @@ spec:
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
-	conn, err := m.Client("sleep").Tunnel(t.Context(), "10.96.0.11:90")
+	conn, err := m.Client("sleep").OpenTunnel(t.Context(), "10.96.0.11:90")
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
 	testutil.NoError(t, err)
@@ -48,7 +48,7 @@ spec:
 	fake.Eventually(t, "both log services have an entry", func() error {
 		entry = nil
 		tcp := false
-		for _, msg := range als.all() {
+		for _, msg := range als.allMessages() {
 			for _, e := range msg.GetHttpLogs().GetLogEntry() {
 				if msg.GetIdentifier().GetLogName() == "http-lines" && e.GetRequest().GetPath() != "" { // it gets TCP sessions, too
 					entry = e
@@ -61,7 +61,7 @@ spec:
 			}
 		}
 		if entry == nil || !tcp {
-			return fmt.Errorf("HTTP %v, TCP %v, of %d messages", entry, tcp, len(als.all()))
+			return fmt.Errorf("HTTP %v, TCP %v, of %d messages", entry, tcp, len(als.allMessages()))
 		}
 		return nil
 	})
@@ -72,7 +72,7 @@ spec:
 		t.Errorf("upstream cluster %q", got)
 	}
 	fake.Eventually(t, "the collector has a record", func() error {
-		for _, r := range c.lines() {
+		for _, r := range c.logRecords() {
 			if r.Body().AsString() != "GET /logged 200 -" {
 				continue
 			}
@@ -82,6 +82,6 @@ spec:
 			}
 			return nil
 		}
-		return fmt.Errorf("not among %d", len(c.lines()))
+		return fmt.Errorf("not among %d", len(c.logRecords()))
 	})
 }

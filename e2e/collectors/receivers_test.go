@@ -39,20 +39,20 @@ type collector struct {
 	logs  consumertest.LogsSink
 }
 
-type object = map[string]any
+type configMap = map[string]any
 
 // startCollector starts the receivers on free ports.
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t), otlpTLS: portalloc.Address(t)}
-	cert, key := serverCertificate()
-	c.run(t, zipkinreceiver.NewFactory(), object{"endpoint": c.zipkin})
-	c.run(t, otlpreceiver.NewFactory(), object{"protocols": object{"grpc": object{"endpoint": c.otlpGRPC}, "http": object{"endpoint": c.otlpHTTP}}})
-	c.run(t, otlpreceiver.NewFactory(), object{"protocols": object{"http": object{"endpoint": c.otlpTLS, "tls": object{"cert_pem": cert, "key_pem": key}}}})
+	cert, key := newServerCertificate()
+	c.runReceiver(t, zipkinreceiver.NewFactory(), configMap{"endpoint": c.zipkin})
+	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{"protocols": configMap{"grpc": configMap{"endpoint": c.otlpGRPC}, "http": configMap{"endpoint": c.otlpHTTP}}})
+	c.runReceiver(t, otlpreceiver.NewFactory(), configMap{"protocols": configMap{"http": configMap{"endpoint": c.otlpTLS, "tls": configMap{"cert_pem": cert, "key_pem": key}}}})
 	return c
 }
 
-func (c *collector) run(t *testing.T, f receiver.Factory, config object) {
+func (c *collector) runReceiver(t *testing.T, f receiver.Factory, config configMap) {
 	t.Helper()
 	parts, err := startReceiver(f, config, &c.spans, &c.logs)
 	testutil.NoError(t, err)
@@ -68,7 +68,7 @@ func (c *collector) run(t *testing.T, f receiver.Factory, config object) {
 }
 
 // startReceiver starts a receiver of the OpenTelemetry collector, which hands on what comes.
-func startReceiver(f receiver.Factory, config object, spans consumer.Traces, logs consumer.Logs) (parts []component.Component, err error) {
+func startReceiver(f receiver.Factory, config configMap, spans consumer.Traces, logs consumer.Logs) (parts []component.Component, err error) {
 	cfg := f.CreateDefaultConfig()
 	if err := confmap.NewFromStringMap(config).Unmarshal(cfg); err != nil {
 		return nil, err
@@ -95,7 +95,7 @@ func startReceiver(f receiver.Factory, config object, spans consumer.Traces, log
 }
 
 // forward is the image of a container in which a server runs that has its own listener.
-func forward(to string) fake.Image {
+func forwardingImage(to string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		for {
 			c, err := l.Accept()
@@ -120,13 +120,13 @@ func forward(to string) fake.Image {
 }
 
 // span is a span that a receiver took, with the resource that it came with.
-type span struct {
+type receivedSpan struct {
 	ptrace.Span
 	service string
 }
 
 // tag is an attribute as text.
-func (s span) tag(name string) string {
+func (s receivedSpan) attribute(name string) string {
 	v, ok := s.Attributes().Get(name)
 	if !ok {
 		return ""
@@ -134,13 +134,13 @@ func (s span) tag(name string) string {
 	return v.AsString()
 }
 
-func (c *collector) all() (list []span) {
+func (c *collector) allSpans() (list []receivedSpan) {
 	for _, t := range c.spans.AllTraces() {
 		for _, r := range t.ResourceSpans().All() {
 			service, _ := r.Resource().Attributes().Get("service.name")
 			for _, scope := range r.ScopeSpans().All() {
 				for _, s := range scope.Spans().All() {
-					list = append(list, span{s, service.AsString()})
+					list = append(list, receivedSpan{s, service.AsString()})
 				}
 			}
 		}
@@ -149,11 +149,11 @@ func (c *collector) all() (list []span) {
 }
 
 // trace waits until the receivers have so many spans of a trace, and returns them.
-func (c *collector) trace(t *testing.T, id pcommon.TraceID, n int) (list []span) {
+func (c *collector) waitForTrace(t *testing.T, id pcommon.TraceID, n int) (list []receivedSpan) {
 	t.Helper()
 	fake.Eventually(t, fmt.Sprintf("%d spans of trace %s", n, id), func() error {
 		list = nil
-		for _, s := range c.all() {
+		for _, s := range c.allSpans() {
 			if s.TraceID() == id {
 				list = append(list, s)
 			}
@@ -167,7 +167,7 @@ func (c *collector) trace(t *testing.T, id pcommon.TraceID, n int) (list []span)
 }
 
 // lines are the log records that came.
-func (c *collector) lines() (list []plog.LogRecord) {
+func (c *collector) logRecords() (list []plog.LogRecord) {
 	for _, l := range c.logs.AllLogs() {
 		for _, r := range l.ResourceLogs().All() {
 			for _, s := range r.ScopeLogs().All() {
@@ -181,7 +181,7 @@ func (c *collector) lines() (list []plog.LogRecord) {
 }
 
 // logService is an access log service, on the interface that Envoy's API defines.
-type logService struct {
+type accessLogService struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	addr string
 
@@ -189,18 +189,18 @@ type logService struct {
 	messages []*alsv3.StreamAccessLogsMessage
 }
 
-func startLogService(t *testing.T) *logService {
+func startLogService(t *testing.T) *accessLogService {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	testutil.NoError(t, err)
-	s, g := &logService{addr: l.Addr().String()}, grpc.NewServer()
+	s, g := &accessLogService{addr: l.Addr().String()}, grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(g, s)
 	go func() { _ = g.Serve(l) }() // ends with Stop
 	t.Cleanup(g.Stop)
 	return s
 }
 
-func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogsServer) error {
+func (s *accessLogService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogsServer) error {
 	id := ""
 	for {
 		m, err := stream.Recv()
@@ -217,13 +217,13 @@ func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccess
 	}
 }
 
-func (s *logService) all() []*alsv3.StreamAccessLogsMessage {
+func (s *accessLogService) allMessages() []*alsv3.StreamAccessLogsMessage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return append([]*alsv3.StreamAccessLogsMessage(nil), s.messages...)
 }
 
-func serverCertificate() (cert, key string) {
+func newServerCertificate() (cert, key string) {
 	c := testpki.SelfSigned(x509.Certificate{Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"}})
 	return string(c.PEM()), string(c.KeyPEM())
 }

@@ -58,15 +58,15 @@ spec:
 
 // A collector is stopped in the middle of a stream of requests, and started again at the same address after longer than a pod's restart takes.
 // It gets the log entry and the span of each request, over gRPC and over HTTP, and the metrics say that nothing was lost.
-func TestCollectorRestarts(t *testing.T) {
+func TestCollectorRestartLosesNothing(t *testing.T) {
 	t.Parallel()
 	byGRPC, byHTTP := portalloc.Address(t), portalloc.Address(t)
-	m, _, _ := mesh(t, logsOverGRPC+logsOverHTTP+tracing("echo-v1", "otel-grpc")+tracing("echo-v2", "otel-http"), map[string]fake.Image{
-		"otlp-grpc": forward(byGRPC), "otlp-http": forward(byHTTP),
+	m, _, _ := startMesh(t, logsOverGRPC+logsOverHTTP+tracingTelemetry("echo-v1", "otel-grpc")+tracingTelemetry("echo-v2", "otel-http"), map[string]fake.Image{
+		"otlp-grpc": forwardingImage(byGRPC), "otlp-http": forwardingImage(byHTTP),
 	})
 	c := &collector{}
 	start := func() (stop func()) {
-		config := object{"protocols": object{"grpc": object{"endpoint": byGRPC}, "http": object{"endpoint": byHTTP}}}
+		config := configMap{"protocols": configMap{"grpc": configMap{"endpoint": byGRPC}, "http": configMap{"endpoint": byHTTP}}}
 		parts, err := startReceiver(otlpreceiver.NewFactory(), config, &c.spans, &c.logs)
 		testutil.NoError(t, err)
 		return func() {
@@ -77,11 +77,11 @@ func TestCollectorRestarts(t *testing.T) {
 	}
 
 	stop := start()
-	ctx, enough := context.WithCancel(t.Context())
+	ctx, stopClients := context.WithCancel(t.Context())
 	var requests [2]int
 	var clients sync.WaitGroup
 	for i := range requests {
-		clients.Go(func() { requests[i] = keepAsking(ctx, t, m, i+1) })
+		clients.Go(func() { requests[i] = sendRequestsUntilDone(ctx, t, m, i+1) })
 	}
 	time.Sleep(time.Second)
 	stop()
@@ -89,23 +89,23 @@ func TestCollectorRestarts(t *testing.T) {
 	stop = start()
 	defer func() { stop() }()
 	time.Sleep(time.Second)
-	enough()
+	stopClients()
 	clients.Wait()
 
 	for i, n := range requests {
 		fake.Eventually(t, fmt.Sprintf("an entry and a span of each of %d requests to echo-v%d", n, i+1), func() error {
 			entries, spans := map[string]bool{}, map[string]bool{}
-			for _, l := range c.lines() {
+			for _, l := range c.logRecords() {
 				if body := l.Body().AsString(); strings.HasPrefix(body, fmt.Sprintf("GET /v%d/", i+1)) {
 					entries[body] = true
 				}
 			}
-			for _, s := range c.all() {
-				if url := s.tag("http.url"); strings.Contains(url, fmt.Sprintf("/v%d/", i+1)) {
+			for _, s := range c.allSpans() {
+				if url := s.attribute("http.url"); strings.Contains(url, fmt.Sprintf("/v%d/", i+1)) {
 					spans[url] = true
 				}
 			}
-			return want([2]int{len(entries), len(spans)}, [2]int{n, n})
+			return checkEqual([2]int{len(entries), len(spans)}, [2]int{n, n})
 		})
 	}
 	var metrics strings.Builder
@@ -118,8 +118,8 @@ func TestCollectorRestarts(t *testing.T) {
 }
 
 // keepAsking sends a request to one of the echo services every 20 ms, each for another path, until ctx ends. It returns how many there were.
-func keepAsking(ctx context.Context, t *testing.T, m *fake.Mesh, version int) (n int) {
-	client := m.Client("sleep").HTTP(fmt.Sprintf("10.96.0.1%d:80", version), false)
+func sendRequestsUntilDone(ctx context.Context, t *testing.T, m *fake.Mesh, version int) (n int) {
+	client := m.Client("sleep").HTTPClient(fmt.Sprintf("10.96.0.1%d:80", version), false)
 	for ; ctx.Err() == nil; n++ {
 		resp, err := client.Get(fmt.Sprintf("http://echo/v%d/%d", version, n))
 		if err != nil {

@@ -9,7 +9,7 @@ import (
 
 // observability is a namespace with collectors, as people set them up. The Zipkin server is in the mesh: the waypoint reaches it by
 // HBONE, and so does it the log service. The OpenTelemetry collector is not: it is spoken to in plaintext, and on one port in TLS.
-const observability = `
+const collectorManifests = `
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -89,7 +89,7 @@ status: {podIP: 10.244.7.3}
 `
 
 // providers are all kinds that istiod has for traces and logs.
-const providers = `
+const extensionProviders = `
 extensionProviders:
 - name: zipkin
   zipkin: {service: zipkin.obs.svc.cluster.local, port: 9411}
@@ -124,19 +124,19 @@ extensionProviders:
 `
 
 // mesh is a mesh with collectors. telemetry is a list of Telemetry resources.
-func mesh(t *testing.T, telemetry string, images map[string]fake.Image) (*fake.Mesh, *collector, *logService) {
+func startMesh(t *testing.T, telemetry string, images map[string]fake.Image) (*fake.Mesh, *collector, *accessLogService) {
 	t.Helper()
 	c, als := startCollector(t), startLogService(t)
-	all := map[string]fake.Image{"zipkin": forward(c.zipkin), "otlp-grpc": forward(c.otlpGRPC), "otlp-http": forward(c.otlpHTTP),
-		"otlp-tls": forward(c.otlpTLS), "als": forward(als.addr)}
+	all := map[string]fake.Image{"zipkin": forwardingImage(c.zipkin), "otlp-grpc": forwardingImage(c.otlpGRPC), "otlp-http": forwardingImage(c.otlpHTTP),
+		"otlp-tls": forwardingImage(c.otlpTLS), "als": forwardingImage(als.addr)}
 	for name, image := range images {
 		all[name] = image
 	}
-	return fake.Start(t, fake.Options{Manifests: observability + telemetry, MeshConfig: providers, Images: all}), c, als
+	return fake.Start(t, fake.Options{Manifests: collectorManifests + telemetry, MeshConfig: extensionProviders, Images: all}), c, als
 }
 
 // tracing is a Telemetry resource that traces all requests to a service of the namespace default.
-func tracing(service, provider string) string {
+func tracingTelemetry(service, provider string) string {
 	return `
 ---
 apiVersion: telemetry.istio.io/v1
@@ -151,4 +151,6 @@ spec:
 `
 }
 
-func replace(text string, pairs ...string) string { return strings.NewReplacer(pairs...).Replace(text) }
+func replaceAll(text string, pairs ...string) string {
+	return strings.NewReplacer(pairs...).Replace(text)
+}

@@ -14,7 +14,7 @@ import (
 // What Telemetry resources can say of tracing, beside a setting for the whole mesh, and policies on trial for the service whose spans
 // have tags.
 const (
-	wholeMesh = `
+	meshWideTelemetry = `
 ---
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -24,7 +24,7 @@ spec:
   - providers: [{name: zipkin}]
     randomSamplingPercentage: 100
 `
-	ofService = `
+	serviceTelemetryTemplate = `
 ---
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
@@ -33,7 +33,7 @@ spec:
   targetRefs: [{kind: Service, group: "", name: NAME}]
   tracing:
   - `
-	everyTag = `providers: [{name: otel-grpc}]
+	allCustomTags = `providers: [{name: otel-grpc}]
     customTags:
       literal: {literal: {value: blue}}
       header: {header: {name: X-User, defaultValue: nobody}}
@@ -58,9 +58,9 @@ spec:
 `
 )
 
-func TestTelemetryResources(t *testing.T) {
+func TestTelemetryTracingSettings(t *testing.T) {
 	t.Parallel()
-	images, telemetry := map[string]fake.Image{}, wholeMesh
+	images, telemetry := map[string]fake.Image{}, meshWideTelemetry
 	authority := map[string]string{}
 	for i, s := range [][2]string{
 		{"silent", "disableSpanReporting: true\n"},
@@ -68,25 +68,25 @@ func TestTelemetryResources(t *testing.T) {
 		{"two", "providers: [{name: otel-http}, {name: otel-grpc}]\n"},
 		{"never", "randomSamplingPercentage: 0\n"},
 		{"always", "{randomSamplingPercentage: 0, useRequestIdForTraceSampling: false}\n"},
-		{"tags", everyTag},
+		{"tags", allCustomTags},
 	} {
 		name, ip := s[0], string(rune('1'+i))
-		telemetry += replace(service, "NAME", name, "ADDRESS", "10.96.8."+ip, "POD", "10.244.8."+ip) + replace(ofService, "NAME", name) + s[1]
-		images[name] = fake.Images["echo"]
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", "10.96.8."+ip, "POD", "10.244.8."+ip) + replaceAll(serviceTelemetryTemplate, "NAME", name) + s[1]
+		images[name] = fake.BuiltinImages["echo"]
 		authority[name] = "10.96.8." + ip + ":80"
 	}
-	m, c, _ := mesh(t, telemetry, images)
+	m, c, _ := startMesh(t, telemetry, images)
 	const caller = "00f067aa0ba902b7"
-	ask := func(name string, headers ...string) (http.Header, pcommon.TraceID) {
+	sendRequest := func(name string, headers ...string) (http.Header, pcommon.TraceID) {
 		t.Helper()
 		req, err := http.NewRequest(http.MethodGet, "http://"+name+"/", nil)
 		testutil.NoError(t, err)
 		var id pcommon.TraceID
 		copy(id[:], "trace to "+name+"       ")
 		for i := 0; i+1 < len(headers); i += 2 {
-			req.Header.Set(headers[i], replace(headers[i+1], "TRACE", hex.EncodeToString(id[:])))
+			req.Header.Set(headers[i], replaceAll(headers[i+1], "TRACE", hex.EncodeToString(id[:])))
 		}
-		resp, err := m.Client("sleep").HTTP(authority[name], false).Do(req)
+		resp, err := m.Client("sleep").HTTPClient(authority[name], false).Do(req)
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
@@ -96,38 +96,38 @@ func TestTelemetryResources(t *testing.T) {
 	}
 	w3c, b3 := []string{"traceparent", "00-TRACE-" + caller + "-01"}, []string{"b3", "TRACE-" + caller}
 
-	head, silent := ask("silent", w3c...)
-	if got := head.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" || head.Get("Saw-X-B3-Traceid") != "" {
-		t.Errorf("without tracing the backend gets %q, %q", got, head)
+	header, silent := sendRequest("silent", w3c...)
+	if got := header.Get("Saw-Traceparent"); got != "00-"+hex.EncodeToString(silent[:])+"-"+caller+"-01" || header.Get("Saw-X-B3-Traceid") != "" {
+		t.Errorf("without tracing the backend gets %q, %q", got, header)
 	}
-	_, never := ask("never", b3...)
+	_, never := sendRequest("never", b3...)
 	for _, s := range []struct {
 		name string
 		as   []string
 	}{{"default", b3}, {"two", w3c}, {"always", b3}} {
-		_, id := ask(s.name, s.as...)
-		span := c.trace(t, id, 1)[0]
+		_, id := sendRequest(s.name, s.as...)
+		span := c.waitForTrace(t, id, 1)[0]
 		if span.ParentSpanID().String() != caller || span.Name() != s.name+".default.svc.cluster.local:80/*" {
 			t.Errorf("%s: span %q of %s", s.name, span.Name(), span.ParentSpanID())
 		}
-		if got := span.tag("own"); (got == "tag") != (s.name == "default") {
+		if got := span.attribute("own"); (got == "tag") != (s.name == "default") {
 			t.Errorf("%s: the tag of one service is %q", s.name, got)
 		}
 	}
-	_, id := ask("tags", append(w3c, "X-User", "alice", "X-Role", "guest")...)
-	span := c.trace(t, id, 1)[0]
+	_, id := sendRequest("tags", append(w3c, "X-User", "alice", "X-Role", "guest")...)
+	span := c.waitForTrace(t, id, 1)[0]
 	for tag, want := range map[string]string{
 		"literal": "blue", "header": "alice", "header.none": "nobody", "environment": "fallback", "formatter": "GET 200 sleep",
 		"istio.authorization.dry_run.deny_policy.name": "ns[default]-policy[no-guests]-rule[0]", "istio.authorization.dry_run.deny_policy.result": "denied",
 		"istio.authorization.dry_run.allow_policy.name": "ns[default]-policy[friends]-rule[0]", "istio.authorization.dry_run.allow_policy.result": "allowed",
 		"istio.mesh_id": "cluster.local", "istio.source_workload": "sleep", "istio.destination_workload": "tags",
 	} {
-		if got := span.tag(tag); got != want {
+		if got := span.attribute(tag); got != want {
 			t.Errorf("%s is %q, want %q", tag, got, want)
 		}
 	}
 	// What these two might have sent would have come with, or before, the span of "default", by the same exporter.
-	for _, s := range c.all() {
+	for _, s := range c.allSpans() {
 		if s.TraceID() == silent || s.TraceID() == never {
 			t.Errorf("a span that was not asked for: %s", s.Name())
 		}

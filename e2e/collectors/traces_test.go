@@ -29,7 +29,7 @@ import (
 )
 
 // service is an application's server.
-const service = `
+const serviceTemplate = `
 ---
 apiVersion: v1
 kind: Service
@@ -52,14 +52,14 @@ status: {podIP: POD}
 `
 
 // instrumented is a client and a backend with the libraries of a tracing system.
-type instrumented struct {
-	transport func(http.RoundTripper) http.RoundTripper
-	handler   func(http.Handler) http.Handler
+type instrumentedApp struct {
+	wrapTransport func(http.RoundTripper) http.RoundTripper
+	wrapHandler   func(http.Handler) http.Handler
 	// begin starts a trace. end ends its root span, and sends what the libraries hold.
-	begin func() (ctx context.Context, id pcommon.TraceID, end func())
+	startTrace func() (ctx context.Context, id pcommon.TraceID, end func())
 }
 
-func withOpenTelemetry(t *testing.T, c *collector) instrumented {
+func newOpenTelemetryApp(t *testing.T, c *collector) instrumentedApp {
 	provider := func(name string) *sdktrace.TracerProvider {
 		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPC), otlptracegrpc.WithInsecure())
 		testutil.NoError(t, err)
@@ -67,21 +67,21 @@ func withOpenTelemetry(t *testing.T, c *collector) instrumented {
 	}
 	client, backend := provider("client"), provider("backend")
 	w3c := otelhttp.WithPropagators(propagation.TraceContext{})
-	return instrumented{
-		transport: func(rt http.RoundTripper) http.RoundTripper {
+	return instrumentedApp{
+		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			return otelhttp.NewTransport(rt, otelhttp.WithTracerProvider(client), w3c)
 		},
-		handler: func(h http.Handler) http.Handler {
+		wrapHandler: func(h http.Handler) http.Handler {
 			return otelhttp.NewHandler(h, "serve", otelhttp.WithTracerProvider(backend), w3c)
 		},
-		begin: func() (context.Context, pcommon.TraceID, func()) {
+		startTrace: func() (context.Context, pcommon.TraceID, func()) {
 			ctx, s := client.Tracer("test").Start(t.Context(), "test", trace.WithNewRoot())
 			return ctx, pcommon.TraceID(s.SpanContext().TraceID()), func() { s.End() }
 		},
 	}
 }
 
-func withZipkin(t *testing.T, c *collector) instrumented {
+func newZipkinApp(t *testing.T, c *collector) instrumentedApp {
 	tracer := func(name string) *zipkingo.Tracer {
 		reporter := zipkinreporter.NewReporter("http://"+c.zipkin+"/api/v2/spans", zipkinreporter.BatchSize(1))
 		t.Cleanup(func() { _ = reporter.Close() }) // what it still has is nobody's any more
@@ -92,14 +92,14 @@ func withZipkin(t *testing.T, c *collector) instrumented {
 		return tr
 	}
 	client, backend := tracer("client"), tracer("backend")
-	return instrumented{
-		transport: func(rt http.RoundTripper) http.RoundTripper {
+	return instrumentedApp{
+		wrapTransport: func(rt http.RoundTripper) http.RoundTripper {
 			tr, err := zipkinhttp.NewTransport(client, zipkinhttp.RoundTripper(rt))
 			testutil.NoError(t, err)
 			return tr
 		},
-		handler: func(h http.Handler) http.Handler { return zipkinhttp.NewServerMiddleware(backend)(h) },
-		begin: func() (context.Context, pcommon.TraceID, func()) {
+		wrapHandler: func(h http.Handler) http.Handler { return zipkinhttp.NewServerMiddleware(backend)(h) },
+		startTrace: func() (context.Context, pcommon.TraceID, func()) {
 			s := client.StartSpan("test")
 			var id pcommon.TraceID
 			tid := s.Context().TraceID
@@ -113,14 +113,14 @@ func withZipkin(t *testing.T, c *collector) instrumented {
 
 // A trace from an instrumented client through the waypoint to an instrumented backend is one, over each protocol, and each way that
 // leads to a collector: HBONE, plaintext and TLS. The waypoint's span is the client's child and the backend's parent.
-func TestTraceJoins(t *testing.T) {
+func TestSpansFormOneTrace(t *testing.T) {
 	t.Parallel()
 	var handlers sync.Map // image → func(http.Handler) http.Handler
 	images, telemetry := map[string]fake.Image{}, ""
 	kinds := []string{"zipkin", "otel-grpc", "otel-http", "otel-tls"}
 	for i, provider := range kinds {
 		name := "app-" + provider
-		telemetry += replace(service, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracing(name, provider)
+		telemetry += replaceAll(serviceTemplate, "NAME", name, "ADDRESS", fmt.Sprint("10.96.8.", i+1), "POD", fmt.Sprint("10.244.8.", i+1)) + tracingTelemetry(name, provider)
 		images[name] = func(_ *fake.Pod, l net.Listener) {
 			_ = http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
 				h, ok := handlers.Load(name)
@@ -132,7 +132,7 @@ func TestTraceJoins(t *testing.T) {
 			}))
 		}
 	}
-	m, c, _ := mesh(t, telemetry, images)
+	m, c, _ := startMesh(t, telemetry, images)
 	hello := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/broken" {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -141,30 +141,30 @@ func TestTraceJoins(t *testing.T) {
 	})
 	for i, provider := range kinds {
 		t.Run(provider, func(t *testing.T) {
-			with := withOpenTelemetry
+			with := newOpenTelemetryApp
 			if provider == "zipkin" {
-				with = withZipkin
+				with = newZipkinApp
 			}
 			app := with(t, c)
-			handlers.Store("app-"+provider, app.handler(hello))
+			handlers.Store("app-"+provider, app.wrapHandler(hello))
 			for path, status := range map[string]int{"/hello": 200, "/broken": 503} {
-				join(t, m, c, app, fmt.Sprintf("10.96.8.%d:80", i+1), "app-"+provider, path, status)
+				checkTrace(t, m, c, app, fmt.Sprintf("10.96.8.%d:80", i+1), "app-"+provider, path, status)
 			}
 		})
 	}
-	for _, e := range m.Server.Report().Entries {
-		if e.Class == xdsfields.Refused {
-			t.Errorf("%s is refused: %s", e.Path, e.Why)
+	for _, e := range m.Server.Report().UnsupportedFields {
+		if e.Class == xdsfields.FailClosed {
+			t.Errorf("%s is refused: %s", e.Path, e.Reason)
 		}
 	}
 }
 
 // join makes a request within a trace and checks the five spans: the test's, the client's, the waypoint's, the backend's.
-func join(t *testing.T, m *fake.Mesh, c *collector, app instrumented, authority, name, path string, status int) {
+func checkTrace(t *testing.T, m *fake.Mesh, c *collector, app instrumentedApp, authority, name, path string, status int) {
 	t.Helper()
-	ctx, id, end := app.begin()
-	client := m.Client("sleep").HTTP(authority, false)
-	client.Transport = app.transport(client.Transport)
+	ctx, id, end := app.startTrace()
+	client := m.Client("sleep").HTTPClient(authority, false)
+	client.Transport = app.wrapTransport(client.Transport)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+name+path, nil)
 	testutil.NoError(t, err)
 	req.Header.Set("X-User", "alice")
@@ -177,8 +177,8 @@ func join(t *testing.T, m *fake.Mesh, c *collector, app instrumented, authority,
 	if resp.StatusCode != status {
 		t.Fatalf("status %d, want %d", resp.StatusCode, status)
 	}
-	spans := c.trace(t, id, 4)
-	by := map[string]span{}
+	spans := c.waitForTrace(t, id, 4)
+	by := map[string]receivedSpan{}
 	for _, s := range spans {
 		by[s.service+" "+s.Kind().String()] = s
 	}
@@ -195,7 +195,7 @@ func join(t *testing.T, m *fake.Mesh, c *collector, app instrumented, authority,
 		"istio.source_workload": "sleep", "istio.source_namespace": "default", "istio.destination_workload": name,
 		"upstream_cluster.name": "inbound-vip|80|http|" + name + ".default.svc.cluster.local;",
 	} {
-		if got := waypoint.tag(tag); got != want {
+		if got := waypoint.attribute(tag); got != want {
 			t.Errorf("%s: %s is %q, want %q", path, tag, got, want)
 		}
 	}
@@ -211,8 +211,8 @@ func join(t *testing.T, m *fake.Mesh, c *collector, app instrumented, authority,
 }
 
 // A tracing system that is not supported is named on the census, and its service works.
-func TestOtherTracersAreReported(t *testing.T) {
-	m, _, _ := mesh(t, tracing("echo-v1", "datadog")+tracing("echo-v2", "skywalking"), nil)
+func TestUnsupportedTracersAreReported(t *testing.T) {
+	m, _, _ := startMesh(t, tracingTelemetry("echo-v1", "datadog")+tracingTelemetry("echo-v2", "skywalking"), nil)
 	for _, want := range []string{"DatadogConfig is not supported", "SkyWalkingConfig is not supported"} {
 		found := false
 		for _, n := range m.Server.Report().Notes {
@@ -223,7 +223,7 @@ func TestOtherTracersAreReported(t *testing.T) {
 		}
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
-		resp, err := m.Client("sleep").HTTP(authority, false).Get("http://echo/")
+		resp, err := m.Client("sleep").HTTPClient(authority, false).Get("http://echo/")
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {

@@ -20,7 +20,7 @@ import (
 )
 
 // shown is a span as Zipkin's API shows it.
-type shown struct {
+type zipkinAPISpan struct {
 	TraceID, ID, ParentID, Name, Kind string
 	Timestamp, Duration               int64
 	LocalEndpoint                     struct{ ServiceName string }
@@ -35,15 +35,15 @@ func TestZipkinServer(t *testing.T) {
 	testutil.NoError(t, err)
 	defer server.Stop()
 	addr := strings.TrimPrefix(server.URL, "http://")
-	app := withZipkin(t, &collector{zipkin: addr})
-	handler := app.handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	app := newZipkinApp(t, &collector{zipkin: addr})
+	handler := app.wrapHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/broken" {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 		_, _ = io.WriteString(w, "hello") // the client may have gone
 	}))
-	m, _, _ := mesh(t, replace(service, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+tracing("shop", "zipkin"), map[string]fake.Image{
-		"zipkin": forward(addr),
+	m, _, _ := startMesh(t, replaceAll(serviceTemplate, "NAME", "shop", "ADDRESS", "10.96.8.1", "POD", "10.244.8.1")+tracingTelemetry("shop", "zipkin"), map[string]fake.Image{
+		"zipkin": forwardingImage(addr),
 		"shop":   func(_ *fake.Pod, l net.Listener) { _ = http.Serve(l, handler) }, //nolint:gosec // of this test
 	})
 
@@ -59,9 +59,9 @@ func TestZipkinServer(t *testing.T) {
 		return json.NewDecoder(resp.Body).Decode(into)
 	}
 	for path, status := range map[string]int{"/hello": http.StatusOK, "/broken": http.StatusServiceUnavailable} {
-		ctx, id, end := app.begin()
-		client := m.Client("sleep").HTTP("10.96.8.1:80", false)
-		client.Transport = app.transport(client.Transport)
+		ctx, id, end := app.startTrace()
+		client := m.Client("sleep").HTTPClient("10.96.8.1:80", false)
+		client.Transport = app.wrapTransport(client.Transport)
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shop"+path, nil)
 		testutil.NoError(t, err)
 		resp, err := client.Do(req)
@@ -73,9 +73,9 @@ func TestZipkinServer(t *testing.T) {
 		if resp.StatusCode != status {
 			t.Fatalf("%s: status %d", path, resp.StatusCode)
 		}
-		by := map[string]shown{}
+		by := map[string]zipkinAPISpan{}
 		fake.Eventually(t, "Zipkin shows the trace of "+path, func() error {
-			var spans []shown
+			var spans []zipkinAPISpan
 			if err := get("/api/v2/trace/"+id.String(), &spans); err != nil {
 				return err
 			}
@@ -108,7 +108,7 @@ func TestZipkinServer(t *testing.T) {
 	if want := []string{"shop.default.svc.cluster.local:80/*"}; !slices.Equal(names, want) {
 		t.Errorf("spans of the waypoint %q, want %q", names, want)
 	}
-	var failed [][]shown
+	var failed [][]zipkinAPISpan
 	testutil.NoError(t, get("/api/v2/traces?serviceName=waypoint.default&annotationQuery="+url.QueryEscape("error and istio.destination_workload=shop"), &failed))
 	if len(failed) != 1 {
 		t.Errorf("%d traces of failed requests to shop, want 1", len(failed))

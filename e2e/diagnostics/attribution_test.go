@@ -26,10 +26,10 @@ func bearer(claims string) string {
 
 // watch starts the sources of the admin UI that only collect data while it is
 // open, and returns the live requests.
-func (w *world) watch(t *testing.T) <-chan *tap.Request {
+func (w *observedMesh) watch(t *testing.T) <-chan *tap.Request {
 	t.Helper()
 	w.get(w.admin.AdminAddr().String(), "/top")
-	watcher, err := w.m.Server.Tap().Watch(tap.Filter{Status: "failed"})
+	watcher, err := w.mesh.Server.Tap().Watch(tap.Filter{Status: "failed"})
 	testutil.NoError(t, err)
 	t.Cleanup(watcher.Close)
 	return watcher.Requests
@@ -37,7 +37,7 @@ func (w *world) watch(t *testing.T) <-chan *tap.Request {
 
 // checkAttribution verifies that the live requests and the route counts show the
 // row's request under the Service that the client called.
-func (w *world) checkAttribution(t *testing.T, r *row, live <-chan *tap.Request) {
+func (w *observedMesh) checkAttribution(t *testing.T, r *failureRow, live <-chan *tap.Request) {
 	t.Helper()
 	host := func(service string) string {
 		if service == "" {
@@ -57,7 +57,7 @@ func (w *world) checkAttribution(t *testing.T, r *row, live <-chan *tap.Request)
 		t.Errorf("unexpected live request: %+v", got)
 	}
 	fake.Eventually(t, "the route's counts", func() error {
-		var top admin.Top
+		var top admin.TopSnapshot
 		testutil.NoError(t, json.Unmarshal(w.get(w.admin.AdminAddr().String(), "/top"), &top))
 		if !slices.ContainsFunc(top.Routes, func(c metrics.RouteCounts) bool {
 			return c.Service == host(r.service) && c.Backend == host(r.backend) &&

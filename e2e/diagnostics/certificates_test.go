@@ -14,7 +14,7 @@ import (
 )
 
 // expired is a certificate that ended an hour ago, and the path of a file with it, for whoever trusts it.
-func expired(t *testing.T) (tls.Certificate, string) {
+func newExpiredCert(t *testing.T) (tls.Certificate, string) {
 	t.Helper()
 	c := testpki.SelfSigned(x509.Certificate{
 		Subject: pkix.Name{CommonName: "forgotten"}, DNSNames: []string{"api.forgotten.org"},

@@ -13,7 +13,7 @@ import (
 )
 
 // images are applications that are not what their port's name says, or that misbehave.
-var images = map[string]fake.Image{
+var misbehavingImages = map[string]fake.Image{
 	"http1": func(_ *fake.Pod, l net.Listener) {
 		_ = (&http.Server{Handler: http.NotFoundHandler()}).Serve(l) //nolint:gosec // until the listener is closed
 	},
@@ -24,15 +24,15 @@ var images = map[string]fake.Image{
 	},
 	// The kernel takes its connections, and nobody reads them.
 	"hangs":         func(*fake.Pod, net.Listener) {},
-	"alert":         answers("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
-	"closes":        answers(""),
-	"garbage":       answers("this is no HTTP\r\n\r\n"),
-	"long":          answers("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
-	"old":           answers("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
-	"twice-chunked": answers("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+	"alert":         fixedReplyImage("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
+	"closes":        fixedReplyImage(""),
+	"garbage":       fixedReplyImage("this is no HTTP\r\n\r\n"),
+	"long":          fixedReplyImage("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
+	"old":           fixedReplyImage("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
+	"twice-chunked": fixedReplyImage("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
 	"one-request":   closeOnSecondRequest,
 	"endless":       respondAndWait("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
-	"cut":           answers("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
+	"cut":           fixedReplyImage("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
 }
 
 func serveTLS(c tls.Certificate) fake.Image {
@@ -42,7 +42,7 @@ func serveTLS(c tls.Certificate) fake.Image {
 }
 
 // answers reads a request, says something and leaves.
-func answers(text string) fake.Image {
+func fixedReplyImage(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
 		serveEach(l, func(c net.Conn) {
 			if _, err := c.Read(make([]byte, 4096)); err == nil {

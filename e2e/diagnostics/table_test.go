@@ -10,11 +10,11 @@ import (
 )
 
 // table is a file of testdata: a mesh, what is applied to it when it runs, and the troubles in it.
-type table struct {
-	mesh, manifests string
-	apply           string
-	names           map[string][]string
-	rows            []row
+type failureTable struct {
+	meshConfig, manifests string
+	laterManifests        string
+	dnsNames              map[string][]string
+	rows                  []failureRow
 }
 
 // row is one kind of trouble:
@@ -27,11 +27,11 @@ type table struct {
 //
 // ask is a request as package fake's fixtures have it; there may be several. reason and "look at" are parts of what is said. A denial has the policy in the place of the cause, and what is
 // wrong with a part of the configuration the problem.
-type row struct {
+type failureRow struct {
 	title                  string
-	ask                    []string
+	requests               []string
 	cause, policy, problem string
-	reason, lookAt         string
+	reason, hint           string
 	// application is the status of a response that the application sent, for rows
 	// that are neither failures nor denials.
 	application string
@@ -42,7 +42,7 @@ type row struct {
 	backend, rewrittenPath string
 }
 
-func readTable(t *testing.T, path string) (f table) {
+func readTable(t *testing.T, path string) (f failureTable) {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	testutil.NoError(t, err)
@@ -51,16 +51,16 @@ func readTable(t *testing.T, path string) (f table) {
 		name, body, _ := strings.Cut(s, "\n")
 		switch name {
 		case "mesh":
-			f.mesh = body
+			f.meshConfig = body
 		case "manifests":
 			f.manifests = body
 		case "apply":
-			f.apply = body
+			f.laterManifests = body
 		case "names":
-			f.names = map[string][]string{}
+			f.dnsNames = map[string][]string{}
 			for line := range strings.Lines(body) {
 				if words := strings.Fields(line); len(words) > 0 {
-					f.names[words[0]] = words[1:]
+					f.dnsNames[words[0]] = words[1:]
 				}
 			}
 		case "troubles":
@@ -74,7 +74,7 @@ func readTable(t *testing.T, path string) (f table) {
 	return f
 }
 
-func readRow(t *testing.T, block string) (r row) {
+func readRow(t *testing.T, block string) (r failureRow) {
 	t.Helper()
 	for line := range strings.Lines(block) {
 		line = strings.TrimSpace(line)
@@ -85,11 +85,11 @@ func readRow(t *testing.T, block string) (r row) {
 			}
 			return ok
 		}
-		ask := ""
+		request := ""
 		switch {
-		case set("ask", &ask):
-			r.ask = append(r.ask, ask)
-		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason), set("look at", &r.lookAt):
+		case set("ask", &request):
+			r.requests = append(r.requests, request)
+		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason), set("look at", &r.hint):
 		case set("application", &r.application), set("service", &r.service), set("backend", &r.backend), set("rewritten", &r.rewrittenPath):
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
@@ -103,6 +103,6 @@ func readRow(t *testing.T, block string) (r row) {
 	return r
 }
 
-func (r *row) String() string {
+func (r *failureRow) String() string {
 	return fmt.Sprintf("%s: %s", r.cause+r.policy+r.problem+r.application, r.title)
 }

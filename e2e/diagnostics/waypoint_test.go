@@ -20,67 +20,67 @@ import (
 )
 
 // The troubles of the waypoint itself: they have no request, and last.
-func TestTroublesOfTheWaypoint(t *testing.T) {
-	log := &lines{}
-	m := fake.Start(t, fake.Options{Log: slog.NewTextHandler(log, nil)})
-	w := &world{m, log, ports(t, m.Server)}
-	agree := func(w *world, r row) {
+func TestWaypointProblemsAreReported(t *testing.T) {
+	log := &logRecorder{}
+	m := fake.Start(t, fake.Options{LogHandler: slog.NewTextHandler(log, nil)})
+	w := &observedMesh{m, log, startAdmin(t, m.Server)}
+	expectReport := func(w *observedMesh, r failureRow) {
 		t.Helper()
-		fake.Eventually(t, r.title, func() error { return w.agrees(&r) })
+		fake.Eventually(t, r.title, func() error { return w.checkReports(&r) })
 	}
 
 	other, err := testmesh.NewCA() // the mesh's CA was changed, and this client has the new one alone
 	testutil.NoError(t, err)
 	client, err := other.Issue("default", "sleep")
 	testutil.NoError(t, err)
-	cfg := client.TLS("")
+	cfg := client.TLSConfig("")
 	dial := func() {
-		if c, err := tls.Dial("tcp", m.Server.Addresses()[0].String(), cfg); err == nil {
+		if c, err := tls.Dial("tcp", m.Server.ListenAddrs()[0].String(), cfg); err == nil {
 			_, _ = io.ReadAll(c) // it is refused after the handshake
 			_ = c.Close()
 		}
 	}
 	dial()
-	agree(w, row{title: "clients do not trust the waypoint", problem: "clients_refused", reason: "clients reject the waypoint's certificate", lookAt: "the same root certificate"})
+	expectReport(w, failureRow{title: "clients do not trust the waypoint", problem: "clients_refused", reason: "clients reject the waypoint's certificate", hint: "the same root certificate"})
 	cfg.VerifyConnection = nil // one that trusts everybody
 	dial()
-	agree(w, row{title: "the waypoint does not trust its clients", problem: "clients_refused", reason: "the waypoint rejects the certificates of clients", lookAt: "the same root certificate"})
+	expectReport(w, failureRow{title: "the waypoint does not trust its clients", problem: "clients_refused", reason: "the waypoint rejects the certificates of clients", hint: "the same root certificate"})
 
-	late := &lines{}
+	late := &logRecorder{}
 	s, err := waypoint.New(waypoint.Config{
 		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: identity.NewStore(identity.StoreOptions{}),
 		Listen: func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, Logger: slog.New(slog.NewTextHandler(late, nil)),
 	})
 	testutil.NoError(t, err)
 	go func() { _ = s.Run(t.Context()) }() // ends with the test
-	agree(&world{m, late, ports(t, s)}, row{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued", lookAt: "Check the logs of istiod"})
+	expectReport(&observedMesh{m, late, startAdmin(t, s)}, failureRow{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued", hint: "Check the logs of istiod"})
 
 	m.Istiod.Stop()
-	agree(w, row{title: "istiod is away", problem: "istiod_away", reason: "istiod is unreachable", lookAt: "Check that istiod is running"})
+	expectReport(w, failureRow{title: "istiod is away", problem: "istiod_away", reason: "istiod is unreachable", hint: "Check that istiod is running"})
 }
 
 // Forty services fail alike, again and again. A new cause has its line at once all the same.
-func TestNewCauseAmongMany(t *testing.T) {
+func TestNewCauseIsLoggedImmediately(t *testing.T) {
 	var manifests strings.Builder
 	for i := range 40 {
 		fmt.Fprintf(&manifests, "apiVersion: v1\nkind: Service\nmetadata: {name: s%d}\nspec: {clusterIP: 10.96.2.%d, selector: {app: nobody}, ports: [{name: http, port: 80}]}\n---\n", i, i+1)
 	}
-	log := &lines{}
-	m := fake.Start(t, fake.Options{Manifests: manifests.String(), Log: slog.NewTextHandler(log, nil)})
+	log := &logRecorder{}
+	m := fake.Start(t, fake.Options{Manifests: manifests.String(), LogHandler: slog.NewTextHandler(log, nil)})
 	for begin := time.Now(); time.Since(begin) < 12*time.Second; {
 		for i := range 40 {
 			m.Do(t, fmt.Sprintf("GET s%d:80/ => 503", i))
 		}
 	}
 	m.Do(t, "GET echo:80/ do-status:500 => 500")
-	asked := time.Now()
+	sentAt := time.Now()
 	fake.Eventually(t, "the new cause", func() error {
-		if !log.has("cause=endpoint_error") {
+		if !log.hasLineWith("cause=endpoint_error") {
 			return fmt.Errorf("not among %s", log)
 		}
 		return nil
 	})
-	if took := time.Since(asked); took > 2*time.Second {
+	if took := time.Since(sentAt); took > 2*time.Second {
 		t.Errorf("the new cause waited %v for old ones", took)
 	}
 }

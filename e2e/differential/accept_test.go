@@ -16,43 +16,43 @@ import (
 )
 
 // refusal is who refuses a configuration.
-type refusal uint8
+type rejectedBy uint8
 
 const (
-	nobody refusal = iota
-	both
-	onlyUs // and that is named in authz
+	rejectedByNeither rejectedBy = iota
+	rejectedByBoth
+	rejectedByAuthzOnly // and that is named in authz
 )
 
 // TestAcceptance compares which configurations are taken at all. What Envoy refuses, authz refuses too.
-func TestAcceptance(t *testing.T) {
+func TestConfigAcceptance(t *testing.T) {
 	header := func(match string) string { return `{"header": {"name": "x-a", ` + match + `}}` }
 	regex := func(expr string) string { return header(`"string_match": {"safe_regex": {"regex": "` + expr + `"}}`) }
 	template := func(text string) string {
 		return `{"uri_template": {"name": "t", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "` + text + `"}}}`
 	}
-	for permission, who := range map[string]refusal{
-		regex(`a|b`): nobody, regex(`(`): both, regex(`\\x{ff}`): nobody, regex(`\\x{100}`): both, regex(`a**`): both, regex(`(?=a)`): both,
-		regex(`a{1001}`): both, regex(`\\pN`): nobody, regex(`\\C`): onlyUs, regex(`a)|(b`): both, regex(`\\Q\\x{100}\\E`): nobody,
-		header(`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`): both,
-		header(`"string_match": {"exact": "a", "ignore_case": true}`):                 nobody,
-		header(`"string_match": {"prefix": ""}`):                                      both,
-		header(`"string_match": {"exact": ""}`):                                       nobody,
-		header(`"range_match": {"start": 5, "end": 1}`):                               nobody,
-		`{"destination_port_range": {"start": 5, "end": 5}}`:                          both,
-		`{"destination_port_range": {"start": -1, "end": 5}}`:                         both,
-		`{"destination_port_range": {"start": 0, "end": 65537}}`:                      both,
-		`{"destination_port": 65535}`:                                                 nobody,
-		`{"destination_port": 65536}`:                                                 both,
-		`{"destination_ip": {"address_prefix": "10.0.0.300", "prefix_len": 8}}`:       both,
-		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 129}}`:       both,
-		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 33}}`:        nobody,
-		`{"any": false}`:   both,
-		template("/a=b/*"): nobody, template("/a*b"): nobody, template("/{a=**}.html"): nobody, template("/a b"): both, template("/é"): both,
-		template("a"): both, template("/a//b"): both, template("/{a=}"): both, template("/{1a}"): both, template("/**/*"): both,
-		template("/{a}/{a}"): both, template("/{a}/{b}/{c}/{d}/{e}/{f}"): both, template("/{abcdefghijklmnopq}"): both, template("/{*}"): both,
-		template("/{a=/b}"): both, template("/{a}.{b}"): both, template("/*a/b"): both, template("/a|b"): both,
-		template("/a{b}"): onlyUs, template("/***"): onlyUs,
+	for permission, want := range map[string]rejectedBy{
+		regex(`a|b`): rejectedByNeither, regex(`(`): rejectedByBoth, regex(`\\x{ff}`): rejectedByNeither, regex(`\\x{100}`): rejectedByBoth, regex(`a**`): rejectedByBoth, regex(`(?=a)`): rejectedByBoth,
+		regex(`a{1001}`): rejectedByBoth, regex(`\\pN`): rejectedByNeither, regex(`\\C`): rejectedByAuthzOnly, regex(`a)|(b`): rejectedByBoth, regex(`\\Q\\x{100}\\E`): rejectedByNeither,
+		header(`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`): rejectedByBoth,
+		header(`"string_match": {"exact": "a", "ignore_case": true}`):                 rejectedByNeither,
+		header(`"string_match": {"prefix": ""}`):                                      rejectedByBoth,
+		header(`"string_match": {"exact": ""}`):                                       rejectedByNeither,
+		header(`"range_match": {"start": 5, "end": 1}`):                               rejectedByNeither,
+		`{"destination_port_range": {"start": 5, "end": 5}}`:                          rejectedByBoth,
+		`{"destination_port_range": {"start": -1, "end": 5}}`:                         rejectedByBoth,
+		`{"destination_port_range": {"start": 0, "end": 65537}}`:                      rejectedByBoth,
+		`{"destination_port": 65535}`:                                                 rejectedByNeither,
+		`{"destination_port": 65536}`:                                                 rejectedByBoth,
+		`{"destination_ip": {"address_prefix": "10.0.0.300", "prefix_len": 8}}`:       rejectedByBoth,
+		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 129}}`:       rejectedByBoth,
+		`{"destination_ip": {"address_prefix": "10.0.0.1", "prefix_len": 33}}`:        rejectedByNeither,
+		`{"any": false}`:   rejectedByBoth,
+		template("/a=b/*"): rejectedByNeither, template("/a*b"): rejectedByNeither, template("/{a=**}.html"): rejectedByNeither, template("/a b"): rejectedByBoth, template("/é"): rejectedByBoth,
+		template("a"): rejectedByBoth, template("/a//b"): rejectedByBoth, template("/{a=}"): rejectedByBoth, template("/{1a}"): rejectedByBoth, template("/**/*"): rejectedByBoth,
+		template("/{a}/{a}"): rejectedByBoth, template("/{a}/{b}/{c}/{d}/{e}/{f}"): rejectedByBoth, template("/{abcdefghijklmnopq}"): rejectedByBoth, template("/{*}"): rejectedByBoth,
+		template("/{a=/b}"): rejectedByBoth, template("/{a}.{b}"): rejectedByBoth, template("/*a/b"): rejectedByBoth, template("/a|b"): rejectedByBoth,
+		template("/a{b}"): rejectedByAuthzOnly, template("/***"): rejectedByAuthzOnly,
 	} {
 		rules := &rbacv3.RBAC{}
 		if err := protojson.Unmarshal([]byte(`{"policies": {"p": {"principals": [{"any": true}], "permissions": [`+permission+`]}}}`), rules); err != nil {
@@ -60,26 +60,26 @@ func TestAcceptance(t *testing.T) {
 		}
 		s := &pair.Set{Filters: []pair.Filter{{Rules: rules}}}
 		_, ours := s.Compile()
-		taken, reason := takes(t, s)
-		if (ours == nil) != (who == nobody) || taken != (who != both) {
-			t.Errorf("%s: envoy takes it: %v (%s); authz: %v", permission, taken, reason, ours)
+		accepted, reason := envoyAccepts(t, s)
+		if (ours == nil) != (want == rejectedByNeither) || accepted != (want != rejectedByBoth) {
+			t.Errorf("%s: envoy takes it: %v (%s); authz: %v", permission, accepted, reason, ours)
 		}
 	}
 }
 
 // takes reports whether Envoy takes a set. Some refusals it only logs when it has not logged too many of late: then the time that
 // it takes to load any other is waited for.
-func takes(t *testing.T, s *pair.Set) (bool, string) {
+func envoyAccepts(t *testing.T, s *pair.Set) (bool, string) {
 	t.Helper()
-	e := shared(t)
+	e := sharedEnvoy(t)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	err := e.Load(ctx, []*pair.Set{s})
-	var refused *reference.RefusedError
+	var rejected *reference.RejectedError
 	switch {
 	case err == nil:
 		return true, ""
-	case !errors.As(err, &refused) && ctx.Err() == nil:
+	case !errors.As(err, &rejected) && ctx.Err() == nil:
 		t.Fatal(err)
 	}
 	if err := e.Load(context.Background(), nil); err != nil { // it goes on with others

@@ -10,7 +10,7 @@ import (
 
 // compare holds authz's answer against Envoy's. Where they differ for deliberate reasons it returns those. An empty
 // difference means that all is well.
-func compare(s *pair.Set, c *pair.Compiled, view *authz.Request, envoy pair.Answer, explain bool) (because oracle.Exception, difference string) {
+func compareOutcomes(s *pair.Set, c *pair.CompiledSet, view *authz.Request, envoy pair.Outcome, explain bool) (exceptions oracle.Exception, difference string) {
 	ours, err := c.Decide(view, explain)
 	if err != nil {
 		return 0, err.Error()
@@ -18,24 +18,24 @@ func compare(s *pair.Set, c *pair.Compiled, view *authz.Request, envoy pair.Answ
 	if ours == envoy {
 		return 0, ""
 	}
-	because, ok := explained(s, view, ours, envoy)
+	exceptions, ok := explainDifference(s, view, ours, envoy)
 	if !ok {
 		return 0, fmt.Sprintf("authz: %+v\nenvoy: %+v", ours, envoy)
 	}
-	return because, ""
+	return exceptions, ""
 }
 
 // explained finds the exceptions that make the difference: the oracle has to say what Envoy said without them, and what authz
 // said with them, and each one that is named changes the answer.
-func explained(s *pair.Set, view *authz.Request, ours, envoy pair.Answer) (oracle.Exception, bool) {
-	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.All) != ours {
+func explainDifference(s *pair.Set, view *authz.Request, ours, envoy pair.Outcome) (oracle.Exception, bool) {
+	if oracle.Decide(s, view, 0) != envoy || oracle.Decide(s, view, oracle.AllExceptions) != ours {
 		return 0, false
 	}
-	var because oracle.Exception
-	for e := range oracle.Exceptions {
-		if oracle.Decide(s, view, e) != envoy || oracle.Decide(s, view, oracle.All&^e) != ours {
-			because |= e
+	var exceptions oracle.Exception
+	for e := range oracle.ExceptionNames {
+		if oracle.Decide(s, view, e) != envoy || oracle.Decide(s, view, oracle.AllExceptions&^e) != ours {
+			exceptions |= e
 		}
 	}
-	return because, because != 0
+	return exceptions, exceptions != 0
 }

@@ -17,17 +17,17 @@ import (
 )
 
 // TestExceptions shows every deliberate difference on both sides: what Envoy does, what authz does instead.
-func TestExceptions(t *testing.T) {
-	twice := func(name, first, second string) []pair.Line {
-		return []pair.Line{{Name: name, Value: first}, {Name: name, Value: second}}
+func TestDeliberateDifferences(t *testing.T) {
+	twice := func(name, first, second string) []pair.HeaderLine {
+		return []pair.HeaderLine{{Name: name, Value: first}, {Name: name, Value: second}}
 	}
 	for _, c := range []struct {
-		what, listener string
+		name, listener string
 		action         rbacv3.RBAC_Action
 		principal      string
-		lines          []pair.Line
+		lines          []pair.HeaderLine
 		envoy, ours    bool // allowed
-		because        oracle.Exception
+		exception      oracle.Exception
 	}{
 		{"an ALLOW of one of two values", "base", rbacv3.RBAC_ALLOW, `{"header": {"name": "x-role", "string_match": {"exact": "admin"}}}`,
 			twice("x-role", "guest", "admin"), true, false, oracle.RepeatedHeader},
@@ -44,15 +44,15 @@ func TestExceptions(t *testing.T) {
 		{"an ALLOW of all hosts but one, in capitals", "base", rbacv3.RBAC_ALLOW, `{"not_id": {"header": {"name": ":authority", "string_match": {"exact": "H"}}}}`,
 			nil, true, false, oracle.HostCase},
 		{"a DENY of the peer that forwards for somebody", "base", rbacv3.RBAC_DENY, `{"remote_ip": {"address_prefix": "127.0.0.0", "prefix_len": 8}}`,
-			[]pair.Line{{Name: "x-forwarded-for", Value: "192.0.2.1"}}, true, false, oracle.ForwardedAddress},
+			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "192.0.2.1"}}, true, false, oracle.ForwardedAddress},
 		{"a DENY by address, from nowhere", "pipe", rbacv3.RBAC_DENY, `{"direct_remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
 			nil, true, false, oracle.UnknownAddress},
 		{"an ALLOW of all other addresses, from nowhere", "pipe", rbacv3.RBAC_ALLOW, `{"not_id": {"source_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
 			nil, true, false, oracle.UnknownAddress},
 		{"a DENY of a range, and the address in IPv6 form", "base", rbacv3.RBAC_DENY, `{"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}`,
-			[]pair.Line{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
+			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
 		{"an ALLOW of all but that range", "base", rbacv3.RBAC_ALLOW, `{"not_id": {"remote_ip": {"address_prefix": "10.0.0.0", "prefix_len": 8}}}`,
-			[]pair.Line{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
+			[]pair.HeaderLine{{Name: "x-forwarded-for", Value: "::ffff:10.0.0.1"}}, true, false, oracle.MappedAddress},
 		{"a DENY of a range, and that address in filter state", "base", rbacv3.RBAC_DENY, `{"filter_state": {"key": "` + pair.AddressKey + `", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}]}}}`,
 			nil, true, false, oracle.MappedAddress},
 		{"an ALLOW of all but that range, in filter state", "base", rbacv3.RBAC_ALLOW, `{"filter_state": {"key": "` + pair.AddressKey + `", "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": true}}}`,
@@ -62,7 +62,7 @@ func TestExceptions(t *testing.T) {
 		{"an ALLOW of any name", "tls", rbacv3.RBAC_ALLOW, `{"authenticated": {"principal_name": {"safe_regex": {"regex": ".*"}}}}`,
 			nil, true, false, oracle.NoCertificate},
 	} {
-		t.Run(c.what, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			principal := &rbacv3.Principal{}
 			if err := protojson.Unmarshal([]byte(c.principal), principal); err != nil {
 				t.Fatal(err)
@@ -70,9 +70,9 @@ func TestExceptions(t *testing.T) {
 			s := &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Action: c.action, Policies: map[string]*rbacv3.Policy{
 				"p": {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{principal}},
 			}}}}}
-			conn := connTo(c.listener)
-			request := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", Lines: c.lines, Address: "::ffff:10.0.0.1"}
-			envoy := ask(t, s, conn, request)
+			conn := plainConnTo(c.listener)
+			request := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: c.lines, FilterStateAddress: "::ffff:10.0.0.1"}
+			envoy := envoyOutcome(t, s, conn, request)
 			view, _ := request.View(conn, 0)
 			compiled, err := s.Compile()
 			if err != nil {
@@ -85,44 +85,44 @@ func TestExceptions(t *testing.T) {
 			if envoy.Allowed != c.envoy || ours.Allowed != c.ours {
 				t.Errorf("envoy allows: %v, want %v; authz allows: %v, want %v", envoy.Allowed, c.envoy, ours.Allowed, c.ours)
 			}
-			if because, ok := explained(s, view, ours, envoy); !ok || because != c.because {
-				t.Errorf("explained is %v, by %v", ok, because)
+			if exception, ok := explainDifference(s, view, ours, envoy); !ok || exception != c.exception {
+				t.Errorf("explained is %v, by %v", ok, exception)
 			}
 		})
 	}
 }
 
 // connTo is a plain connection to a listener.
-func connTo(listener string) *pair.Conn {
+func plainConnTo(listener string) *pair.Conn {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	i := slices.IndexFunc(pair.Listeners, func(l pair.Listener) bool { return l.Name == listener })
 	c := &pair.Conn{Listener: &pair.Listeners[i], Source: loopback, Destination: loopback}
-	if c.Listener.Pipe {
+	if c.Listener.UnixSocket {
 		c.Source, c.Destination = netip.Addr{}, netip.Addr{}
 	}
 	return c
 }
 
 // ask asks a real Envoy, one for all tests of the process.
-func ask(t *testing.T, s *pair.Set, c *pair.Conn, r *pair.Request) pair.Answer {
+func envoyOutcome(t *testing.T, s *pair.Set, c *pair.Conn, r *pair.Request) pair.Outcome {
 	t.Helper()
 	ctx := context.Background()
-	e := shared(t)
+	e := sharedEnvoy(t)
 	if err := e.Load(ctx, []*pair.Set{s}); err != nil {
 		t.Fatal(err)
 	}
-	var answer pair.Answer
-	err := e.Ask(ctx, c, []reference.Question{{Request: r}}, func(_ reference.Question, reply *reference.Reply) {
-		if why := reply.Malformed(); why != "" {
-			t.Errorf("envoy refuses the request: %s", why)
+	var outcome pair.Outcome
+	err := e.RunQueries(ctx, c, []reference.Query{{Request: r}}, func(_ reference.Query, reply *reference.Reply) {
+		if reason := reply.MalformedReason(); reason != "" {
+			t.Errorf("envoy refuses the request: %s", reason)
 		}
 		var err error
-		if answer, err = reply.Answer(); err != nil {
+		if outcome, err = reply.Outcome(); err != nil {
 			t.Error(err)
 		}
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer
+	return outcome
 }

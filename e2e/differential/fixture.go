@@ -14,14 +14,14 @@ import (
 )
 
 // fixture writes a pair in the form of the text fixtures of authz/rbac, to be pasted there.
-func fixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
+func formatFixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 	var b strings.Builder
 	for i, f := range s.Filters {
 		if f.Rules != nil {
 			fmt.Fprintf(&b, "Filter %d.\n\nrules:\n%s\n", i, indent(asYAML(f.Rules)))
 		}
-		if f.Shadow != nil {
-			fmt.Fprintf(&b, "Filter %d, shadow.\n\nrules:\n%s\n", i, indent(asYAML(f.Shadow)))
+		if f.ShadowRules != nil {
+			fmt.Fprintf(&b, "Filter %d, shadow.\n\nrules:\n%s\n", i, indent(asYAML(f.ShadowRules)))
 		}
 	}
 	fmt.Fprintf(&b, "request: as Envoy's filters see it\n")
@@ -34,19 +34,19 @@ func fixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 	line("scheme", view.Scheme)
 	line("authority", view.Authority)
 	line("path", view.Path)
-	if len(r.Lines) > 0 {
+	if len(r.HeaderLines) > 0 {
 		b.WriteString("  headers:\n")
-		for _, l := range r.Lines {
+		for _, l := range r.HeaderLines {
 			fmt.Fprintf(&b, "  - %q\n", strings.ToLower(l.Name)+": "+l.Value)
 		}
 	}
-	if r.Principal != "" || r.Address != "" {
+	if r.Principal != "" || r.FilterStateAddress != "" {
 		b.WriteString("  filterState:\n")
 		if r.Principal != "" {
 			fmt.Fprintf(&b, "    %s: %q\n", authz.PeerPrincipal, r.Principal)
 		}
-		if r.Address != "" {
-			fmt.Fprintf(&b, "    %s: %q\n", pair.AddressKey, r.Address)
+		if r.FilterStateAddress != "" {
+			fmt.Fprintf(&b, "    %s: %q\n", pair.AddressKey, r.FilterStateAddress)
 		}
 	}
 	line("source", view.SourceIP.String())
@@ -54,7 +54,7 @@ func fixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 	line("remote", view.RemoteIP.String())
 	line("destination", view.Destination.String())
 	line("sni", view.ServerName)
-	if r.Claims != nil || r.Other != nil {
+	if r.Claims != nil || r.OtherMetadata != nil {
 		b.WriteString("  metadata:\n")
 		value := func(namespace, key string, v *structpb.Value) {
 			if v != nil {
@@ -62,7 +62,7 @@ func fixture(s *pair.Set, r *pair.Request, view *authz.Request) string {
 			}
 		}
 		value(pair.JWTNamespace, pair.JWTPayload, r.Claims)
-		value(pair.OtherNamespace, pair.OtherKey, r.Other)
+		value(pair.OtherNamespace, pair.OtherKey, r.OtherMetadata)
 	}
 	if view.Peer != nil {
 		fmt.Fprintf(&b, "  peer: {URISANs: %q, DNSSANs: %q, Subject: %q}\n", view.Peer.URISANs, view.Peer.DNSSANs, view.Peer.Subject)

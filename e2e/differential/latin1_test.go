@@ -20,7 +20,7 @@ func TestRegexInLatin1(t *testing.T) {
 		`(?i)\xb5`, `(?i)[\xdf\xff]`, `\W`, `(?i)[^a-z]`, `(?s).`, `[\x{80}-\x{ff}]+`, `(?i)\Q\xe9\E`, `(?i:\xe9)K`, `(?i)(?-i)K`,
 	}
 	values := []string{"\xe9", "\xc9", "é", "É", "日", "\xc6\x97\xa5", "k", "K", "s", "a", "\xb5", "\xff", "\xdf", "\xe5", "\xd7", "_", "\xe9K", `\xE9`}
-	conn := connTo("base")
+	conn := plainConnTo("base")
 	for _, expr := range exprs {
 		text := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: expr}}}
 		header := &routev3.HeaderMatcher{Name: "x-a", HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: text}}
@@ -33,8 +33,8 @@ func TestRegexInLatin1(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, v := range values {
-			request := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", Lines: []pair.Line{{Name: "x-a", Value: v}}}
-			envoy := ask(t, s, conn, request)
+			request := &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: []pair.HeaderLine{{Name: "x-a", Value: v}}}
+			envoy := envoyOutcome(t, s, conn, request)
 			view, _ := request.View(conn, 0)
 			if ours, err := compiled.Decide(view, true); err != nil || ours != envoy {
 				t.Errorf("%s on %q: envoy says %+v, authz %+v, %v", expr, v, envoy, ours, err)

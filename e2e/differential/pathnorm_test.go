@@ -16,12 +16,12 @@ import (
 )
 
 // modes are the listeners with Istio's four settings of pathNormalization.
-var modes = map[string]string{"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES"}
+var normalizationModes = map[string]string{"none": "NONE", "base": "BASE", "merge": "MERGE_SLASHES", "decode": "DECODE_AND_MERGE_SLASHES"}
 
 // TestPathNormalization asks Envoy for the path that its filters see, in all modes of Istio, and holds authz/pathnorm against it.
 func TestPathNormalization(t *testing.T) {
 	ctx := context.Background()
-	e := shared(t)
+	e := sharedEnvoy(t)
 	nothing := &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY}}}}
 	if err := e.Load(ctx, []*pair.Set{nothing}); err != nil {
 		t.Fatal(err)
@@ -29,41 +29,41 @@ func TestPathNormalization(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	for i := range pair.Listeners {
 		l := &pair.Listeners[i]
-		mode, ok := modes[l.Name]
+		mode, ok := normalizationModes[l.Name]
 		if !ok {
 			continue
 		}
 		t.Run(mode, func(t *testing.T) {
 			c := &pair.Conn{Listener: l, Source: loopback, Destination: loopback}
-			var questions []reference.Question
-			for _, target := range targets() {
-				questions = append(questions, reference.Question{Request: &pair.Request{HTTP: true, Method: "GET", Target: target, Host: "h"}})
+			var queries []reference.Query
+			for _, target := range pathTestTargets() {
+				queries = append(queries, reference.Query{Request: &pair.Request{HTTP: true, Method: "GET", Target: target, Host: "h"}})
 			}
-			seen, refused := 0, map[string]int{}
-			err := e.Ask(ctx, c, questions, func(q reference.Question, reply *reference.Reply) {
+			seen, rejected := 0, map[string]int{}
+			err := e.RunQueries(ctx, c, queries, func(q reference.Query, reply *reference.Reply) {
 				view, ok := q.Request.View(c, e.Port(l))
-				why := reply.Malformed()
+				reason := reply.MalformedReason()
 				switch {
-				case why == "":
+				case reason == "":
 					seen++
 					if !ok {
-						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target, reply.Unlike(view))
-					} else if unlike := reply.Unlike(view); unlike != "" {
-						t.Errorf("%q: %s", q.Request.Target, unlike)
+						t.Errorf("%q: envoy sees %s, pathnorm refuses it", q.Request.Target, reply.DiffView(view))
+					} else if mismatch := reply.DiffView(view); mismatch != "" {
+						t.Errorf("%q: %s", q.Request.Target, mismatch)
 					}
-				case strings.Contains(why, "path_normalization_failed"):
-					refused[why]++
+				case strings.Contains(reason, "path_normalization_failed"):
+					rejected[reason]++
 					if ok {
 						t.Errorf("%q: envoy cannot normalise it, pathnorm says %q", q.Request.Target, view.Path)
 					}
 				default: // refused by the parser, whatever the mode: not a path
-					refused[why]++
+					rejected[reason]++
 				}
 			})
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Logf("%d paths seen alike; refused: %v", seen, refused)
+			t.Logf("%d paths seen alike; refused: %v", seen, rejected)
 			if seen < 2000 {
 				t.Errorf("only %d paths came to the filters", seen)
 			}
@@ -73,7 +73,7 @@ func TestPathNormalization(t *testing.T) {
 
 // targets are every byte, as it is and escaped in both spellings, in the places where it may matter, and all the ways in which
 // dots, slashes, escapes, parameters, fragments and queries may stand together.
-func targets() []string {
+func pathTestTargets() []string {
 	var all []string
 	for b := range 256 {
 		for _, escape := range []string{"%%%02x", "%%%02X"} {
@@ -84,10 +84,10 @@ func targets() []string {
 			all = append(all, "/x"+string([]byte{byte(b)})+"y")
 		}
 	}
-	pieces := []string{"/", "//", ".", "..", "%2e", "%2E%2e", "a", "%2f", "%5C", `\`, ";", "%3b", "?", "#", "%", "%2", "%zz", "%25", "%00"}
-	for _, a := range pieces {
-		for _, b := range pieces {
-			for _, c := range pieces {
+	fragments := []string{"/", "//", ".", "..", "%2e", "%2E%2e", "a", "%2f", "%5C", `\`, ";", "%3b", "?", "#", "%", "%2", "%zz", "%25", "%00"}
+	for _, a := range fragments {
+		for _, b := range fragments {
+			for _, c := range fragments {
 				all = append(all, "/"+a+b+c, "/a/"+a+b+c+"/d")
 			}
 		}

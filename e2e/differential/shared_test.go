@@ -13,28 +13,28 @@ import (
 )
 
 // start runs the Envoy that the tests share: they ask one after the other.
-var start = sync.OnceValues(func() (*reference.Envoy, error) {
+var startSharedEnvoy = sync.OnceValues(func() (*reference.Envoy, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	return reference.Start(ctx)
 })
 
-func shared(t *testing.T) *reference.Envoy {
+func sharedEnvoy(t *testing.T) *reference.Envoy {
 	t.Helper()
-	e, err := start()
+	e, err := startSharedEnvoy()
 	if err != nil {
 		t.Fatal(err)
 	}
-	running = e
+	runningEnvoy = e
 	return e
 }
 
-var running *reference.Envoy
+var runningEnvoy *reference.Envoy
 
 func TestMain(m *testing.M) {
 	code := m.Run()
-	if running != nil {
-		running.Stop()
+	if runningEnvoy != nil {
+		runningEnvoy.Stop()
 	}
 	os.Exit(code)
 }

@@ -13,25 +13,25 @@ import (
 
 // AccessLog is the path of the access log of all waypoints of the process: istiod keeps the file logger that it made first for
 // good. Request ids tell the lines apart.
-var AccessLog = sync.OnceValue(func() string {
+var AccessLogPath = sync.OnceValue(func() string {
 	return filepath.Join(os.TempDir(), fmt.Sprintf("waypoint-access-%d.log", os.Getpid()))
 })
 
 // logReader follows [AccessLog]. It reads each line once: the file has the lines of hundreds of meshes.
-type logReader struct{ offset int64 }
+type accessLogReader struct{ offset int64 }
 
 // logFromNow leaves out what has been written so far.
-func logFromNow() logReader {
-	info, err := os.Stat(AccessLog())
+func tailAccessLog() accessLogReader {
+	info, err := os.Stat(AccessLogPath())
 	if err != nil { // nobody has written yet
-		return logReader{}
+		return accessLogReader{}
 	}
-	return logReader{info.Size()}
+	return accessLogReader{info.Size()}
 }
 
 // next returns the lines that have begun and ended since the last call.
-func (r *logReader) next() ([]map[string]any, error) {
-	f, err := os.Open(AccessLog())
+func (r *accessLogReader) readNewLines() ([]map[string]any, error) {
+	f, err := os.Open(AccessLogPath())
 	if os.IsNotExist(err) {
 		return nil, nil
 	}

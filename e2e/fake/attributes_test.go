@@ -13,48 +13,48 @@ import (
 
 // attribute is something that an AuthorizationPolicy can ask about, with a value that requests of the pod sleep have, and one that they
 // don't.
-type attribute struct {
-	name         string // of the field; with brackets or a dot it is the key of a condition
-	value, other string // YAML lists; VIP is the service's address
-	http         bool   // of requests alone
-	hello        bool   // of connections that begin with TLS, alone
+type policyAttribute struct {
+	name                      string // of the field; with brackets or a dot it is the key of a condition
+	matchingValue, otherValue string // YAML lists; VIP is the service's address
+	httpOnly                  bool   // of requests alone
+	tlsOnly                   bool   // of connections that begin with TLS, alone
 	// remote: which address the value has where a gateway names the client: "peer" that of the pod, "client" the one in x-forwarded-for.
-	remote string
+	remoteAddrKind string
 }
 
 const (
-	pods   = "[10.244.1.0/24]"
-	client = "[192.0.2.0/24]" // behind the gateway
-	others = "[198.51.100.0/24]"
-	ports  = `["80", "81", "90", "443"]`
+	podCIDR            = "[10.244.1.0/24]"
+	externalClientCIDR = "[192.0.2.0/24]" // behind the gateway
+	unrelatedCIDR      = "[198.51.100.0/24]"
+	servicePorts       = `["80", "81", "90", "443"]`
 )
 
-var attributes = []attribute{
-	{name: "principals", value: "[cluster.local/ns/default/sa/sleep]", other: "[cluster.local/ns/default/sa/curl]"},
-	{name: "namespaces", value: "[default]", other: "[other]"},
-	{name: "serviceAccounts", value: "[default/sleep]", other: "[default/curl]"},
-	{name: "ipBlocks", value: pods, other: others},
-	{name: "remoteIpBlocks", value: pods, other: others, remote: "peer"},
-	{name: "remoteIpBlocks", value: client, other: others, remote: "client"},
-	{name: "hosts", value: "[shop.example]", other: "[other.example]", http: true},
-	{name: "ports", value: ports, other: `["70"]`},
-	{name: "methods", value: "[GET]", other: "[POST]", http: true},
-	{name: "paths", value: "[/a/b]", other: "[/a]", http: true},
-	{name: "request.headers[x-team]", value: "[web]", other: "[shop]", http: true},
-	{name: "request.headers[:authority]", value: "[shop.example]", other: "[other.example]", http: true},
-	{name: "request.headers[:authority]", value: "[SHOP.example]", other: "[OTHER.example]", http: true},
-	{name: "source.ip", value: pods, other: others},
-	{name: "remote.ip", value: pods, other: others, remote: "peer"},
-	{name: "remote.ip", value: client, other: others, remote: "client"},
-	{name: "source.namespace", value: "[default]", other: "[other]"},
-	{name: "source.principal", value: "[cluster.local/ns/default/sa/sleep]", other: "[cluster.local/ns/default/sa/curl]"},
-	{name: "destination.ip", value: "[VIP]", other: others},
-	{name: "destination.port", value: ports, other: `["70"]`},
-	{name: "connection.sni", value: "[shop.example]", other: "[other.example]", hello: true},
+var policyAttributes = []policyAttribute{
+	{name: "principals", matchingValue: "[cluster.local/ns/default/sa/sleep]", otherValue: "[cluster.local/ns/default/sa/curl]"},
+	{name: "namespaces", matchingValue: "[default]", otherValue: "[other]"},
+	{name: "serviceAccounts", matchingValue: "[default/sleep]", otherValue: "[default/curl]"},
+	{name: "ipBlocks", matchingValue: podCIDR, otherValue: unrelatedCIDR},
+	{name: "remoteIpBlocks", matchingValue: podCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "peer"},
+	{name: "remoteIpBlocks", matchingValue: externalClientCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "client"},
+	{name: "hosts", matchingValue: "[shop.example]", otherValue: "[other.example]", httpOnly: true},
+	{name: "ports", matchingValue: servicePorts, otherValue: `["70"]`},
+	{name: "methods", matchingValue: "[GET]", otherValue: "[POST]", httpOnly: true},
+	{name: "paths", matchingValue: "[/a/b]", otherValue: "[/a]", httpOnly: true},
+	{name: "request.headers[x-team]", matchingValue: "[web]", otherValue: "[shop]", httpOnly: true},
+	{name: "request.headers[:authority]", matchingValue: "[shop.example]", otherValue: "[other.example]", httpOnly: true},
+	{name: "request.headers[:authority]", matchingValue: "[SHOP.example]", otherValue: "[OTHER.example]", httpOnly: true},
+	{name: "source.ip", matchingValue: podCIDR, otherValue: unrelatedCIDR},
+	{name: "remote.ip", matchingValue: podCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "peer"},
+	{name: "remote.ip", matchingValue: externalClientCIDR, otherValue: unrelatedCIDR, remoteAddrKind: "client"},
+	{name: "source.namespace", matchingValue: "[default]", otherValue: "[other]"},
+	{name: "source.principal", matchingValue: "[cluster.local/ns/default/sa/sleep]", otherValue: "[cluster.local/ns/default/sa/curl]"},
+	{name: "destination.ip", matchingValue: "[VIP]", otherValue: unrelatedCIDR},
+	{name: "destination.port", matchingValue: servicePorts, otherValue: `["70"]`},
+	{name: "connection.sni", matchingValue: "[shop.example]", otherValue: "[other.example]", tlsOnly: true},
 }
 
 // rule is a rule that asks for the value, or with not for anything else.
-func (a *attribute) rule(value string, not bool) string {
+func (a *policyAttribute) rule(value string, not bool) string {
 	name := a.name
 	switch {
 	case strings.Contains(name, "."):
@@ -66,14 +66,14 @@ func (a *attribute) rule(value string, not bool) string {
 	case not:
 		name = "not" + strings.ToUpper(name[:1]) + name[1:]
 	}
-	if a.http || a.name == "ports" {
+	if a.httpOnly || a.name == "ports" {
 		return fmt.Sprintf("{to: [{operation: {%s: %s}}]}", name, value)
 	}
 	return fmt.Sprintf("{from: [{source: {%s: %s}}]}", name, value)
 }
 
 // ways are the ways in: where a client sends what.
-var ways = []struct {
+var trafficKinds = []struct {
 	name string
 	port int
 	h2   bool
@@ -82,48 +82,48 @@ var ways = []struct {
 }
 
 // guarded is a service with one policy.
-type guarded struct {
-	attribute
-	deny, not, has bool // the policy's action; its field's form; whether the value is the requests'
-	ip             string
+type policyService struct {
+	policyAttribute
+	deny, negated, usesMatchingValue bool // the policy's action; its field's form; whether the value is the requests'
+	ip                               string
 }
 
-func (g *guarded) String() string {
-	action, value := "ALLOW", g.other
+func (g *policyService) String() string {
+	action, value := "ALLOW", g.otherValue
 	if g.deny {
 		action = "DENY"
 	}
-	if g.has {
-		value = g.value
+	if g.usesMatchingValue {
+		value = g.matchingValue
 	}
-	return action + " " + g.rule(value, g.not)
+	return action + " " + g.rule(value, g.negated)
 }
 
 // passes says what has to come of a request.
-func (g *guarded) passes(way string) bool {
-	if g.http && (way == "TCP" || way == "TLS") {
+func (g *policyService) wantAllowed(kind string) bool {
+	if g.httpOnly && (kind == "TCP" || kind == "TLS") {
 		return false // istiod leaves the condition out of a DENY, and the rule out of an ALLOW
 	}
-	holds := g.has && (!g.hello || way == "TLS")
-	if behind := way == "gateway"; g.remote == "client" || behind && g.remote == "peer" {
-		holds = holds && behind == (g.remote == "client")
-		if g.deny && !g.not && g.has && behind {
-			holds = true // a DENY sees both addresses
+	matches := g.usesMatchingValue && (!g.tlsOnly || kind == "TLS")
+	if behind := kind == "gateway"; g.remoteAddrKind == "client" || behind && g.remoteAddrKind == "peer" {
+		matches = matches && behind == (g.remoteAddrKind == "client")
+		if g.deny && !g.negated && g.usesMatchingValue && behind {
+			matches = true // a DENY sees both addresses
 		}
 	}
-	return (holds != g.not) != g.deny
+	return (matches != g.negated) != g.deny
 }
 
 // TestAttributes asks services, each of which has one policy about one attribute, in every way in.
-func TestAttributes(t *testing.T) {
-	var services []*guarded
+func TestAuthorizationAttributes(t *testing.T) {
+	var services []*policyService
 	var manifests []string
-	for _, a := range attributes {
+	for _, a := range policyAttributes {
 		for form := range 8 {
-			g := &guarded{attribute: a, deny: form&1 != 0, not: form&2 != 0, has: form&4 != 0}
+			g := &policyService{policyAttribute: a, deny: form&1 != 0, negated: form&2 != 0, usesMatchingValue: form&4 != 0}
 			n := len(services)
 			g.ip = fmt.Sprintf("10.97.%d.%d", n/200, n%200+1)
-			g.value = strings.ReplaceAll(g.value, "VIP", g.ip)
+			g.matchingValue = strings.ReplaceAll(g.matchingValue, "VIP", g.ip)
 			services = append(services, g)
 			action, rule, _ := strings.Cut(g.String(), " ")
 			manifests = append(manifests, fmt.Sprintf(`
@@ -150,16 +150,16 @@ spec:
 		}
 	}
 	m := Start(t, Options{Manifests: strings.Join(manifests, "---")})
-	for _, problem := range census(m.Server.Report()) {
+	for _, problem := range censusProblems(m.Server.Report()) {
 		t.Errorf("census: %s", problem)
 	}
 	from := m.Client("sleep")
-	for _, way := range ways {
-		t.Run(strings.ReplaceAll(way.name, "/", ""), func(t *testing.T) {
-			defer from.client.Close() // one that gives up so many tunnels in so short a time is ended
+	for _, kind := range trafficKinds {
+		t.Run(strings.ReplaceAll(kind.name, "/", ""), func(t *testing.T) {
+			defer from.hbonePool.Close() // one that gives up so many tunnels in so short a time is ended
 			for _, g := range services {
-				passed, err := asks(from, fmt.Sprintf("%s:%d", g.ip, way.port), way.name, way.h2)
-				if err != nil || passed != g.passes(way.name) {
+				passed, err := reachesApplication(from, fmt.Sprintf("%s:%d", g.ip, kind.port), kind.name, kind.h2)
+				if err != nil || passed != g.wantAllowed(kind.name) {
 					t.Errorf("%s: passes: %v, want %v (%v)", g, passed, !passed, err)
 				}
 			}
@@ -168,9 +168,9 @@ spec:
 }
 
 // asks sends a request, or bytes, and tells whether they reach the application.
-func asks(from *Pod, addr, way string, h2 bool) (bool, error) {
-	if way == "TCP" {
-		c, err := from.Tunnel(context.Background(), addr)
+func reachesApplication(from *Pod, addr, kind string, h2 bool) (bool, error) {
+	if kind == "TCP" {
+		c, err := from.OpenTunnel(context.Background(), addr)
 		if err != nil {
 			return false, nil // reset so soon after the 200 that it was not seen
 		}
@@ -180,11 +180,11 @@ func asks(from *Pod, addr, way string, h2 bool) (bool, error) {
 		n, _ := c.Read(make([]byte, 1))
 		return n > 0, nil
 	}
-	c := from.HTTP(addr, h2)
+	c := from.HTTPClient(addr, h2)
 	defer c.CloseIdleConnections()
 	c.Transport.(*http.Transport).TLSClientConfig = &tls.Config{InsecureSkipVerify: true, ServerName: "shop.example"} //nolint:gosec // the application's own certificate
 	scheme := "http"
-	if way == "TLS" {
+	if kind == "TLS" {
 		scheme = "https"
 	}
 	r, err := http.NewRequest(http.MethodGet, scheme+"://shop.example/a/b", nil)
@@ -192,12 +192,12 @@ func asks(from *Pod, addr, way string, h2 bool) (bool, error) {
 		return false, err
 	}
 	r.Header.Set("X-Team", "web")
-	if way == "gateway" {
+	if kind == "gateway" {
 		r.Header.Set("X-Forwarded-For", "192.0.2.7")
 	}
 	resp, err := c.Do(r)
 	if err != nil {
-		if way == "TLS" {
+		if kind == "TLS" {
 			return false, nil // closed
 		}
 		return false, err

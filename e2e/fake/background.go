@@ -10,30 +10,30 @@ const maxBackgroundRequests = 20000
 
 // background runs a "meanwhile" or "aside" line on a separate client, while the
 // fixture continues with the next line.
-func (x *runner) background(r *request) {
-	if x.ending == nil {
-		x.ending = make(chan struct{})
+func (x *fixtureRunner) startBackground(r *requestLine) {
+	if x.stopBackground == nil {
+		x.stopBackground = make(chan struct{})
 	}
-	own := &runner{t: x.t, m: x.m, f: x.f, http: httpClients{}}
+	own := &fixtureRunner{t: x.t, mesh: x.mesh, fixture: x.fixture, http: httpClients{}}
 	started := make(chan struct{})
-	x.others.Go(func() {
-		once := has(r.how, "aside")
+	x.backgroundLines.Go(func() {
+		once := hasKey(r.options, "aside")
 		if once {
 			close(started)
 		}
 		for n := range maxBackgroundRequests {
-			problems, _ := own.attempt(r)
+			problems, _ := own.attemptLine(r)
 			if n == 0 && !once {
 				close(started)
 			}
 			if len(problems) > 0 {
-				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.f.path, r.line, r.source, n, strings.Join(problems, "\n\t"))
+				x.t.Errorf("%s:%d: %s (request %d)\n\t%s", x.fixture.path, r.line, r.source, n, strings.Join(problems, "\n\t"))
 			}
 			if once || len(problems) > 0 {
 				return
 			}
 			select {
-			case <-x.ending:
+			case <-x.stopBackground:
 				return
 			case <-time.After(2 * time.Millisecond):
 			}
@@ -43,9 +43,9 @@ func (x *runner) background(r *request) {
 }
 
 // endBackground stops the background lines and waits for them.
-func (x *runner) endBackground() {
-	if x.ending != nil {
-		close(x.ending)
-		x.others.Wait()
+func (x *fixtureRunner) endBackground() {
+	if x.stopBackground != nil {
+		close(x.stopBackground)
+		x.backgroundLines.Wait()
 	}
 }

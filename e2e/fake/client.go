@@ -20,37 +20,37 @@ func (m *Mesh) Client(name string) *Pod {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if p.client != nil {
+	if p.hbonePool != nil {
 		return p
 	}
-	id, err := m.ca.Issue(p.Namespace, p.Account)
+	id, err := m.ca.Issue(p.Namespace, p.ServiceAccount)
 	testutil.NoError(m.T, err)
-	cfg := id.TLS("spiffe://cluster.local/ns/default/sa/waypoint")
-	p.client = &hbonepeer.Pool{Dial: func() (net.Conn, error) {
-		d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: loopback(p.IP), Timeout: 30 * time.Second}, Config: cfg}
-		return d.Dial("tcp", *m.addr.Load())
+	cfg := id.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")
+	p.hbonePool = &hbonepeer.Pool{Dial: func() (net.Conn, error) {
+		d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: podSourceAddr(p.IP), Timeout: 30 * time.Second}, Config: cfg}
+		return d.Dial("tcp", *m.hboneAddr.Load())
 	}}
-	m.T.Cleanup(p.client.Close)
+	m.T.Cleanup(p.hbonePool.Close)
 	return p
 }
 
 // Tunnel opens a CONNECT to an address of the mesh, on the pod's HBONE connection, as a ztunnel would; see package peer.
-func (p *Pod) Tunnel(_ context.Context, authority string) (net.Conn, error) {
+func (p *Pod) OpenTunnel(_ context.Context, authority string) (net.Conn, error) {
 	var fields [][2]string
 	if p.Baggage != "" {
 		fields = append(fields, [2]string{"baggage", p.Baggage})
 	}
-	s, err := p.client.Connect(authority, fields...)
+	s, err := p.hbonePool.Connect(authority, fields...)
 	if err != nil {
 		return nil, err
 	}
-	p.Heard.Store(s.Field("baggage"))
+	p.PeerBaggage.Store(s.ResponseHeader("baggage"))
 	return hbonepeer.Tunnel{Stream: s}, nil
 }
 
 // HTTP returns a client whose connections are tunnels to authority. h2 is prior knowledge.
-func (p *Pod) HTTP(authority string, h2 bool) *http.Client {
-	c := hbonepeer.HTTP(func(ctx context.Context) (net.Conn, error) { return p.Tunnel(ctx, authority) }, h2)
-	p.m.T.Cleanup(c.CloseIdleConnections)
+func (p *Pod) HTTPClient(authority string, h2 bool) *http.Client {
+	c := hbonepeer.NewHTTPClient(func(ctx context.Context) (net.Conn, error) { return p.OpenTunnel(ctx, authority) }, h2)
+	p.mesh.T.Cleanup(c.CloseIdleConnections)
 	return c
 }

@@ -10,14 +10,14 @@ import (
 func setDefaults(o *unstructured.Unstructured) error {
 	switch o.GetKind() {
 	case "Pod":
-		return podStatus(o)
+		return setPodStatusDefaults(o)
 	case "HTTPRoute", "GRPCRoute":
 		rules, _, err := unstructured.NestedSlice(o.Object, "spec", "rules")
 		if err != nil {
 			return err
 		}
 		for _, r := range rules {
-			routeRule(r.(map[string]any), o.GetKind())
+			setRouteRuleDefaults(r.(map[string]any), o.GetKind())
 		}
 		return unstructured.SetNestedSlice(o.Object, rules, "spec", "rules")
 	}
@@ -25,31 +25,31 @@ func setDefaults(o *unstructured.Unstructured) error {
 }
 
 // routeRule sets the defaults of the CRDs of Gateway API.
-func routeRule(rule map[string]any, kind string) {
+func setRouteRuleDefaults(rule map[string]any, kind string) {
 	if kind == "HTTPRoute" && rule["matches"] == nil {
 		rule["matches"] = []any{map[string]any{}}
 	}
-	for _, m := range list(rule["matches"]) {
+	for _, m := range objectList(rule["matches"]) {
 		if kind == "HTTPRoute" {
 			if m["path"] == nil {
 				m["path"] = map[string]any{"value": "/"}
 			}
-			orElse(m["path"].(map[string]any), "type", "PathPrefix")
+			setIfAbsent(m["path"].(map[string]any), "type", "PathPrefix")
 		} else if method, ok := m["method"].(map[string]any); ok {
-			orElse(method, "type", "Exact")
+			setIfAbsent(method, "type", "Exact")
 		}
-		for _, h := range append(list(m["headers"]), list(m["queryParams"])...) {
-			orElse(h, "type", "Exact")
+		for _, h := range append(objectList(m["headers"]), objectList(m["queryParams"])...) {
+			setIfAbsent(h, "type", "Exact")
 		}
 	}
-	for _, f := range list(rule["filters"]) {
+	for _, f := range objectList(rule["filters"]) {
 		if redirect, ok := f["requestRedirect"].(map[string]any); ok {
-			orElse(redirect, "statusCode", int64(302))
+			setIfAbsent(redirect, "statusCode", int64(302))
 		}
 	}
 }
 
-func list(v any) (out []map[string]any) {
+func objectList(v any) (out []map[string]any) {
 	l, _ := v.([]any)
 	for _, e := range l {
 		out = append(out, e.(map[string]any))
@@ -57,15 +57,15 @@ func list(v any) (out []map[string]any) {
 	return out
 }
 
-func orElse(m map[string]any, key string, value any) {
+func setIfAbsent(m map[string]any, key string, value any) {
 	if m[key] == nil {
 		m[key] = value
 	}
 }
 
 // podStatus says that a pod runs and is ready, unless its manifest says something else.
-func podStatus(o *unstructured.Unstructured) error {
-	pod, err := typed[corev1.Pod](o)
+func setPodStatusDefaults(o *unstructured.Unstructured) error {
+	pod, err := toTyped[corev1.Pod](o)
 	if err != nil {
 		return err
 	}

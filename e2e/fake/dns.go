@@ -15,41 +15,41 @@ import (
 )
 
 // Names are what the DNS server of each mesh knows: addresses by name.
-var Names = map[string][]string{"api.outside.example": {"10.244.0.3"}}
+var DefaultDNSRecords = map[string][]string{"api.outside.example": {"10.244.0.3"}}
 
 // nameTTL is what answers say of how long they hold, in seconds.
-const nameTTL = 1
+const dnsTTL = 1
 
 // nameServer is the DNS server of a mesh.
-type nameServer struct {
+type dnsServer struct {
 	address string
-	known   atomic.Pointer[map[string][]string]
+	records atomic.Pointer[map[string][]string]
 }
 
 // know replaces all names but [Names]. One without addresses is there, and has none.
-func (s *nameServer) know(names map[string][]string) {
-	known := maps.Clone(Names)
+func (s *dnsServer) setRecords(names map[string][]string) {
+	known := maps.Clone(DefaultDNSRecords)
 	maps.Copy(known, names)
-	s.known.Store(&known)
+	s.records.Store(&known)
 }
 
 // startDNS starts a DNS server, and returns a resolver that asks nobody else.
-func startDNS(t testing.TB, names map[string][]string) (*nameServer, *net.Resolver) {
+func startDNS(t testing.TB, names map[string][]string) (*dnsServer, *net.Resolver) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
 	testutil.NoError(t, err)
-	s := &nameServer{address: conn.LocalAddr().String()}
-	s.know(names)
+	s := &dnsServer{address: conn.LocalAddr().String()}
+	s.setRecords(names)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {
 		a := new(dns.Msg).SetReply(q)
-		a.RecursionAvailable = true                                                      // else an answer without addresses looks like one of a server that does not know the name
-		addresses, ok := (*s.known.Load())[strings.ToLower(trimDot(q.Question[0].Name))] // c-ares mixes letter cases, against forged answers
+		a.RecursionAvailable = true                                                        // else an answer without addresses looks like one of a server that does not know the name
+		addresses, ok := (*s.records.Load())[strings.ToLower(trimDot(q.Question[0].Name))] // c-ares mixes letter cases, against forged answers
 		if !ok {
 			a.Rcode = dns.RcodeNameError
 		}
 		for _, text := range addresses {
 			ip := netip.MustParseAddr(text)
-			head := dns.RR_Header{Name: q.Question[0].Name, Rrtype: q.Question[0].Qtype, Class: dns.ClassINET, Ttl: nameTTL}
+			head := dns.RR_Header{Name: q.Question[0].Name, Rrtype: q.Question[0].Qtype, Class: dns.ClassINET, Ttl: dnsTTL}
 			switch {
 			case ip.Is4() && head.Rrtype == dns.TypeA:
 				a.Answer = append(a.Answer, &dns.A{Hdr: head, A: ip.AsSlice()})

@@ -21,31 +21,31 @@ const networkLabel = "topology.istio.io/network"
 // waypoint, and joins it to the HBONE port of a pod of that service in its network. What passes is encrypted for that pod.
 //
 // A request that no waypoint has seen would go to the service's own waypoint there. This gateway has none, and refuses it.
-func eastwest(p *Pod, l net.Listener) {
-	id, err := p.m.ca.Issue(p.Namespace, p.Account)
+func serveEastWestGateway(p *Pod, l net.Listener) {
+	id, err := p.mesh.ca.Issue(p.Namespace, p.ServiceAccount)
 	if err != nil {
-		p.m.T.Errorf("pod %s: %v", p.Name, err)
+		p.mesh.T.Errorf("pod %s: %v", p.Name, err)
 		return
 	}
-	cfg := id.TLS("spiffe://cluster.local/ns/default/sa/waypoint")
+	cfg := id.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")
 	for {
 		raw, err := l.Accept()
 		if err != nil {
 			return
 		}
-		go p.serveHBONE(tls.Server(raw, cfg), p.crossNetwork)
+		go p.serveHBONE(tls.Server(raw, cfg), p.handleGatewayConnect)
 	}
 }
 
-func (p *Pod) crossNetwork(w http.ResponseWriter, r *http.Request) {
+func (p *Pod) handleGatewayConnect(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodConnect || !slices.Equal(r.Header.Values("X-Istio-Source"), []string{"waypoint"}) {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	for _, to := range p.m.Istiod.podsOf(r.Host) {
-		if real, ok := p.m.host(inNetwork(p.Network, to.IP+":15008")); ok && to.Network == p.Network {
+	for _, to := range p.mesh.Istiod.serviceEndpoints(r.Host) {
+		if real, ok := p.mesh.lookupHost(networkAddress(p.Network, to.IP+":15008")); ok && to.Network == p.Network {
 			p.Tunnels.Add(1)
-			relay(w, r, real)
+			relayTunnel(w, r, real)
 			return
 		}
 	}
@@ -53,26 +53,28 @@ func (p *Pod) crossNetwork(w http.ResponseWriter, r *http.Request) {
 }
 
 // inNetwork is an address as pods of that network know it; "" is the waypoint's.
-func inNetwork(network, address string) string { return strings.TrimPrefix(network+"/"+address, "/") }
+func networkAddress(network, address string) string {
+	return strings.TrimPrefix(network+"/"+address, "/")
+}
 
 // backend is a pod that answers for a port of a service.
-type backend struct {
+type serviceEndpoint struct {
 	Network, IP string
 	Port        int32 // the application's
 }
 
 // podsOf returns the pods behind a service's host name and port, as ztunnel and the gateways between networks find them.
-func (i *Istiod) podsOf(authority string) (out []backend) {
+func (i *Istiod) serviceEndpoints(authority string) (out []serviceEndpoint) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	_ = each(i.m, "Service", func(svc *corev1.Service) error { // they have been read before
+	_ = forEachOfKind(i.objects, "Service", func(svc *corev1.Service) error { // they have been read before
 		for _, port := range svc.Spec.Ports {
 			if authority != fmt.Sprintf("%s.%s.svc.cluster.local:%d", svc.Name, svc.Namespace, port.Port) {
 				continue
 			}
-			return each(i.m, "Pod", func(pod *corev1.Pod) error {
+			return forEachOfKind(i.objects, "Pod", func(pod *corev1.Pod) error {
 				if pod.Namespace == svc.Namespace && labels.SelectorFromSet(svc.Spec.Selector).Matches(labels.Set(pod.Labels)) {
-					out = append(out, backend{pod.Labels[networkLabel], pod.Status.PodIP, port.TargetPort.IntVal})
+					out = append(out, serviceEndpoint{pod.Labels[networkLabel], pod.Status.PodIP, port.TargetPort.IntVal})
 				}
 				return nil
 			})
@@ -83,13 +85,13 @@ func (i *Istiod) podsOf(authority string) (out []backend) {
 }
 
 // application finds what a CONNECT to this pod asks for: its address, or the name of a service that it is part of.
-func (p *Pod) application(authority string) (real string, ok bool) {
-	if real, ok = p.m.host("app " + authority); ok {
+func (p *Pod) lookupApplication(authority string) (real string, ok bool) {
+	if real, ok = p.mesh.lookupHost("app " + authority); ok {
 		return real, true
 	}
-	for _, b := range p.m.Istiod.podsOf(authority) {
+	for _, b := range p.mesh.Istiod.serviceEndpoints(authority) {
 		if b.IP == p.IP {
-			return p.m.host(fmt.Sprintf("app %s:%d", b.IP, b.Port))
+			return p.mesh.lookupHost(fmt.Sprintf("app %s:%d", b.IP, b.Port))
 		}
 	}
 	return "", false
@@ -98,7 +100,7 @@ func (p *Pod) application(authority string) (real string, ok bool) {
 // serveHBONE takes the tunnels of a connection.
 func (p *Pod) serveHBONE(c *tls.Conn, connect http.HandlerFunc) {
 	if err := c.HandshakeContext(context.Background()); err != nil {
-		p.m.T.Logf("pod %s: %v", p.Name, err)
+		p.mesh.T.Logf("pod %s: %v", p.Name, err)
 		_ = c.Close()
 		return
 	}

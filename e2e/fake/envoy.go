@@ -29,11 +29,11 @@ import (
 //
 // Envoy dials addresses as they are. So the test runs in a network namespace in which all of 10.0.0.0/8 is local, and pods have their own addresses there.
 type realEnvoy struct {
-	m       *Mesh
-	process *envoy.Process
-	control *testmesh.ControlPlane
-	id      *testmesh.Identity
-	dns     string
+	mesh         *Mesh
+	process      *envoy.Process
+	controlPlane *testmesh.ControlPlane
+	id           *testmesh.Identity
+	dnsAddr      string
 }
 
 // startEnvoy starts one when our Server has all that istiod has to say.
@@ -42,15 +42,15 @@ func (m *Mesh) startEnvoy(dns string) {
 	t.Helper()
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
-	e := &realEnvoy{m: m, id: id, dns: dns}
-	all, err := e.resources()
+	e := &realEnvoy{mesh: m, id: id, dnsAddr: dns}
+	all, err := e.stockResources()
 	testutil.NoError(t, err)
-	e.control, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
+	e.controlPlane, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
 	testutil.NoError(t, err)
-	t.Cleanup(e.control.Close)
-	bootstrap, err := testmesh.EnvoyADS(e.control.Address(), id)
+	t.Cleanup(e.controlPlane.Close)
+	bootstrap, err := testmesh.EnvoyADSBootstrap(e.controlPlane.Address(), id)
 	testutil.NoError(t, err)
-	bootstrap, err = e.complete(bootstrap)
+	bootstrap, err = e.completeBootstrap(bootstrap)
 	testutil.NoError(t, err)
 	e.process, err = envoy.Start(context.Background(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
 	testutil.NoError(t, err)
@@ -64,53 +64,53 @@ func (m *Mesh) startEnvoy(dns string) {
 		}
 	})
 	addr := waypointIP + ":15008"
-	m.addr.Store(&addr)
+	m.hboneAddr.Store(&addr)
 	m.envoy = e
-	e.settle()
+	e.waitForACKs()
 }
 
 // complete gives the bootstrap the test's DNS server and the waypoint's node.
-func (e *realEnvoy) complete(bootstrap []byte) ([]byte, error) {
+func (e *realEnvoy) completeBootstrap(bootstrap []byte) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(bootstrap, &b); err != nil {
 		return nil, err
 	}
-	host, port, _ := strings.Cut(e.dns, ":")
+	host, port, _ := strings.Cut(e.dnsAddr, ":")
 	b["typed_dns_resolver_config"] = map[string]any{"name": "envoy.network.dns_resolver.cares", "typed_config": map[string]any{
 		"@type":                "type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig",
 		"resolvers":            []any{map[string]any{"socket_address": map[string]any{"address": host, "port_value": json.Number(port)}}},
 		"dns_resolver_options": map[string]any{"no_default_search_domain": true},
 	}}
-	node := e.m.node()
+	node := e.mesh.xdsNode()
 	b["node"] = map[string]any{"id": node.GetId(), "cluster": node.GetCluster()}
 	return json.Marshal(b)
 }
 
 // follow waits until istiod has sent what a change made, and a real Envoy has it too.
-func (m *Mesh) follow() {
+func (m *Mesh) syncEnvoy() {
 	if m.envoy != nil {
-		m.settle()
-		m.envoy.follow()
+		m.waitForStableConfig()
+		m.envoy.syncResources()
 	}
 }
 
 // follow hands on what istiod has sent since, and returns when Envoy has answered.
-func (e *realEnvoy) follow() {
-	all, err := e.resources()
-	testutil.NoError(e.m.T, err)
-	testutil.NoError(e.m.T, e.control.Replace(all))
-	e.settle()
+func (e *realEnvoy) syncResources() {
+	all, err := e.stockResources()
+	testutil.NoError(e.mesh.T, err)
+	testutil.NoError(e.mesh.T, e.controlPlane.Replace(all))
+	e.waitForACKs()
 }
 
-func (e *realEnvoy) settle() {
-	e.m.T.Helper()
-	Eventually(e.m.T, "Envoy has answered its control plane", func() error {
+func (e *realEnvoy) waitForACKs() {
+	e.mesh.T.Helper()
+	Eventually(e.mesh.T, "Envoy has answered its control plane", func() error {
 		select {
-		case why := <-e.control.Rejected:
-			e.m.T.Errorf("Envoy does not take it: %s", why)
+		case nack := <-e.controlPlane.NACKs:
+			e.mesh.T.Errorf("Envoy does not take it: %s", nack)
 		default:
 		}
-		if !e.control.Settled() {
+		if !e.controlPlane.IsSettled() {
 			return fmt.Errorf("it has not")
 		}
 		return nil
@@ -118,11 +118,11 @@ func (e *realEnvoy) settle() {
 }
 
 // resources are those of our Server, in the form that a stock Envoy takes.
-func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
+func (e *realEnvoy) stockResources() ([]*discoveryv3.Resource, error) {
 	r := &testmesh.Resources{}
 	var err error
 	for url, list := range map[string]*[]map[string]any{xdsclient.TypeListener: &r.Listeners, xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints} {
-		if *list, err = e.m.resources(url); err != nil {
+		if *list, err = e.mesh.resourcesAsJSON(url); err != nil {
 			return nil, err
 		}
 	}
@@ -132,7 +132,7 @@ func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
 			delete(l, "additional_addresses")
 		}
 	}
-	r.Stock()
+	r.AdaptToStockEnvoy()
 	names := map[string]bool{}
 	r.EachObject(func(o map[string]any) {
 		delete(o, "typed_dns_resolver_config") // the bootstrap's knows the test's names
@@ -140,12 +140,12 @@ func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
 			names[name] = true
 		}
 	})
-	out, err := r.Wire()
+	out, err := r.ToXDS()
 	if err != nil {
 		return nil, err
 	}
 	for name := range names {
-		s, err := e.m.secret(name, e.id)
+		s, err := e.mesh.lookupSecret(name, e.id)
 		if err != nil {
 			return nil, err
 		}
@@ -157,7 +157,7 @@ func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
 			out = append(out, &discoveryv3.Resource{Name: name, Resource: packed})
 		}
 	}
-	extensions, err := e.m.resources(xdsclient.TypeExtensionConfig)
+	extensions, err := e.mesh.resourcesAsJSON(xdsclient.TypeExtensionConfig)
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
 }
 
 // resources are what our Server has of a type, as JSON objects.
-func (m *Mesh) resources(url string) (out []map[string]any, err error) {
+func (m *Mesh) resourcesAsJSON(url string) (out []map[string]any, err error) {
 	for _, entry := range m.Server.XDS().Snapshot(url).Entries {
 		r, ok := m.Server.XDS().Get(url, entry.Name)
 		if !ok {
@@ -204,7 +204,7 @@ func (m *Mesh) resources(url string) (out []map[string]any, err error) {
 }
 
 // secret answers as Istio's agent and istiod do together; nil: there is none of that name.
-func (m *Mesh) secret(name string, id *testmesh.Identity) (*tlsv3.Secret, error) {
+func (m *Mesh) lookupSecret(name string, id *testmesh.Identity) (*tlsv3.Secret, error) {
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}
@@ -241,13 +241,13 @@ func (m *Mesh) secret(name string, id *testmesh.Identity) (*tlsv3.Secret, error)
 }
 
 // onEnvoy tells whether the tests of this process are Envoy's.
-func onEnvoy() bool { return os.Getenv(envEnvoy) != "" }
+func isEnvoyRun() bool { return os.Getenv(envoyRunEnvVar) != "" }
 
 // envEnvoy is set in the process that has a network namespace of its own; see TestFixturesOnEnvoy.
-const envEnvoy = "GOWAYPOINT_FIXTURES_ON_ENVOY"
+const envoyRunEnvVar = "GOWAYPOINT_FIXTURES_ON_ENVOY"
 
 // giveAddresses makes all of 10.0.0.0/8 local in the network namespace that this process has.
-func giveAddresses() error {
+func addLocalRoutes() error {
 	for _, args := range [][]string{{"link", "set", "lo", "up"}, {"route", "add", "local", "10.0.0.0/8", "dev", "lo"}} {
 		if out, err := exec.Command("ip", args...).CombinedOutput(); err != nil { //nolint:noctx,gosec // ends by itself; fixed arguments
 			return fmt.Errorf("ip %s: %w: %s", strings.Join(args, " "), err, out)

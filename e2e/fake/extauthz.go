@@ -15,9 +15,9 @@ import (
 
 // extauthz is an authorization service as in Istio's samples, over gRPC and over HTTP on one port: a request passes with the header
 // "x-ext-authz: allow". Connections pass if they come from the service account sleep.
-func extauthz(_ *Pod, l net.Listener) {
+func serveExtAuthz(_ *Pod, l net.Listener) {
 	overGRPC := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(overGRPC, authorizer{})
+	servicev3.RegisterAuthorizationServer(overGRPC, extAuthzService{})
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -38,11 +38,11 @@ func extauthz(_ *Pod, l net.Listener) {
 	_ = s.Serve(l) // ends with the listener
 }
 
-type authorizer struct {
+type extAuthzService struct {
 	servicev3.UnimplementedAuthorizationServer
 }
 
-func (authorizer) Check(_ context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (extAuthzService) Check(_ context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	a := q.GetAttributes()
 	http := a.GetRequest().GetHttp()
 	result := []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x-ext-authz-check-result", Value: "allowed"}}}

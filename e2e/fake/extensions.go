@@ -7,7 +7,7 @@ import (
 )
 
 // extensions are compiled into the waypoint of the fixtures.
-var extensions = []extend.Extension{
+var testExtensions = []extend.Extension{
 	extend.Middleware("tenant", func(c struct{ Header string }) func(http.Handler) http.Handler {
 		return func(next http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -24,10 +24,10 @@ var update = flag.Bool("update", false, "rewrite ../faults/testdata/mesh.json")
 // their tests' process, whose linking takes minutes. Here a real istiod says whether the file is still true.
 func TestMeshOfFaults(t *testing.T) {
 	// istiod keeps the first file logger of its process for good, which may be another test's.
-	const alone = "GOWAYPOINT_MESH_OF_FAULTS"
-	if os.Getenv(alone) == "" {
+	const childEnvVar = "GOWAYPOINT_MESH_OF_FAULTS"
+	if os.Getenv(childEnvVar) == "" {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMeshOfFaults$", fmt.Sprint("-update=", *update)) //nolint:gosec // this program
-		cmd.Env = append(os.Environ(), alone+"=1")
+		cmd.Env = append(os.Environ(), childEnvVar+"=1")
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Errorf("%v\n%s", err, out)
 		}
@@ -43,7 +43,7 @@ func TestMeshOfFaults(t *testing.T) {
 	var err error
 	m.ca, err = testmesh.NewCA()
 	testutil.NoError(t, err)
-	objects := &manifests{}
+	objects := &manifestSet{}
 	_, err = objects.parse(read("mesh.yaml"))
 	testutil.NoError(t, err)
 	m.Istiod = newIstiod(t, objects, read("meshconfig.yaml"))

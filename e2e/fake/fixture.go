@@ -68,45 +68,45 @@ import (
 //	no-tunnel=503   the CONNECT got that status
 //	envoy="recv="   the outcome that Envoy gives in the place of all others, for a reason that docs/reference/envoy-differences.md has
 type fixture struct {
-	path     string
-	prose    string
-	mesh     string
-	census   []string
-	log      []string
-	ours     string
-	names    map[string][]string
-	sections []section
+	path            string
+	description     string
+	meshConfig      string
+	wantCensus      []string
+	wantLog         []string
+	skipEnvoyReason string
+	dnsRecords      map[string][]string
+	sections        []fixtureSection
 }
 
-type section struct {
+type fixtureSection struct {
 	name     string
 	text     string
-	requests []*request
+	requests []*requestLine
 }
 
 // request is one line.
-type request struct {
+type requestLine struct {
 	line   int
 	source string
 
 	await          bool
-	times          int
+	repeatCount    int
 	method, target string
 	path           string
-	how            map[string]string // of the words with =, and of those without
+	options        map[string]string // of the words with =, and of those without
 	headers        [][2]string
 	want           []expectation
 }
 
 // expectation is one word of an outcome.
 type expectation struct {
-	key   string // "status", "pod", …, or "header NAME"
-	part  bool   // ~ instead of =
-	value string
+	key         string // "status", "pod", …, or "header NAME"
+	isSubstring bool   // ~ instead of =
+	value       string
 }
 
 // onEnvoy is what a real Envoy gives in the place of all others; nil: the same.
-func (r *request) onEnvoy() (*expectation, error) {
+func (r *requestLine) envoyExpectation() (*expectation, error) {
 	for _, e := range r.want {
 		if e.key == "envoy" {
 			out, err := parseExpectation(e.value)
@@ -129,33 +129,33 @@ func readFixture(path string) (*fixture, error) {
 		body := strings.Join(text, "\n")
 		switch name {
 		case "prose":
-			f.prose = strings.TrimSpace(body)
+			f.description = strings.TrimSpace(body)
 		case "mesh":
-			f.mesh = body
+			f.meshConfig = body
 		case "ours":
-			f.ours = strings.TrimSpace(body)
+			f.skipEnvoyReason = strings.TrimSpace(body)
 		case "census":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {
-					f.census = append(f.census, line)
+					f.wantCensus = append(f.wantCensus, line)
 				}
 			}
 		case "log":
 			for _, line := range text {
 				if line = strings.TrimSpace(line); line != "" {
-					f.log = append(f.log, line)
+					f.wantLog = append(f.wantLog, line)
 				}
 			}
 		case "names":
 			if len(f.sections) == 0 {
-				f.names = namesOf(body)
+				f.dnsRecords = parseDNSRecords(body)
 				break
 			}
-			f.sections = append(f.sections, section{name: name, text: body})
+			f.sections = append(f.sections, fixtureSection{name: name, text: body})
 		case "manifests", "apply", "delete", "stop", "reconnect":
-			f.sections = append(f.sections, section{name: name, text: body})
+			f.sections = append(f.sections, fixtureSection{name: name, text: body})
 		case "requests":
-			s := section{name: name}
+			s := fixtureSection{name: name}
 			for i, line := range text {
 				if strings.TrimSpace(line) == "" || strings.HasPrefix(line, "#") {
 					continue
@@ -186,14 +186,14 @@ func readFixture(path string) (*fixture, error) {
 	if err := end(); err != nil {
 		return nil, err
 	}
-	if len(f.prose) < 40 {
+	if len(f.description) < 40 {
 		return nil, fmt.Errorf("%s: begins without saying what it shows and why", path)
 	}
 	return f, nil
 }
 
 // namesOf reads a section of names.
-func namesOf(text string) map[string][]string {
+func parseDNSRecords(text string) map[string][]string {
 	out := map[string][]string{}
 	for line := range strings.Lines(text) {
 		if words := strings.Fields(line); len(words) > 0 {
@@ -203,17 +203,17 @@ func namesOf(text string) map[string][]string {
 	return out
 }
 
-func parseRequest(line string) (*request, error) {
-	words, err := split(line)
+func parseRequest(line string) (*requestLine, error) {
+	words, err := splitWords(line)
 	if err != nil {
 		return nil, err
 	}
-	r := &request{source: strings.TrimSpace(line), times: 1, how: map[string]string{}}
+	r := &requestLine{source: strings.TrimSpace(line), repeatCount: 1, options: map[string]string{}}
 	if len(words) > 0 && words[0] == "await" {
 		r.await, words = true, words[1:]
 	}
 	if len(words) > 0 && words[0][0] == 'x' {
-		if r.times, err = strconv.Atoi(words[0][1:]); err != nil {
+		if r.repeatCount, err = strconv.Atoi(words[0][1:]); err != nil {
 			return nil, err
 		}
 		words = words[1:]
@@ -252,17 +252,17 @@ func parseRequest(line string) (*request, error) {
 			if op == ":" {
 				r.headers = append(r.headers, [2]string{k, v})
 			} else {
-				r.how[k] = v
+				r.options[k] = v
 			}
 		}
 	}
 	if len(r.want) == 0 {
 		return nil, fmt.Errorf("no outcome in %q", line)
 	}
-	if has(r.how, "together") && (has(r.how, "new") || r.method == "TCP" || r.method == "WS") {
+	if hasKey(r.options, "together") && (hasKey(r.options, "new") || r.method == "TCP" || r.method == "WS") {
 		return nil, fmt.Errorf("together is for requests of HTTP that share a client: %q", line)
 	}
-	_, err = r.onEnvoy()
+	_, err = r.envoyExpectation()
 	return r, err
 }
 
@@ -274,9 +274,9 @@ func parseExpectation(w string) (expectation, error) {
 	case op == ":":
 		return expectation{key: "header " + k, value: v}, nil
 	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
-		return expectation{key: "header " + k, part: true, value: v}, nil
+		return expectation{key: "header " + k, isSubstring: true, value: v}, nil
 	case op == "~":
-		return expectation{key: k, part: true, value: v}, nil
+		return expectation{key: k, isSubstring: true, value: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":
 		return expectation{key: k, value: "yes"}, nil
 	case op == "":
@@ -305,7 +305,7 @@ func parseWord(w string) (key, value, op string, err error) {
 }
 
 // split splits at spaces outside of quotes.
-func split(line string) ([]string, error) {
+func splitWords(line string) ([]string, error) {
 	var out []string
 	for rest := strings.TrimSpace(line); rest != ""; rest = strings.TrimLeft(rest, " ") {
 		end := 0

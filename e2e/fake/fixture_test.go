@@ -16,15 +16,15 @@ func TestMain(m *testing.M) {
 	for _, s := range istiolog.Scopes() { // istiod has much to say
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
-	if onEnvoy() {
-		if err := giveAddresses(); err != nil {
+	if isEnvoyRun() {
+		if err := addLocalRoutes(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 	}
 	code := m.Run()
-	_ = os.Remove(AccessLog()) // there may be none
-	_ = os.Remove(appCA())     // the system cleans its temporary directory
+	_ = os.Remove(AccessLogPath()) // there may be none
+	_ = os.Remove(appCAFile())     // the system cleans its temporary directory
 	os.Exit(code)
 }
 

@@ -11,16 +11,16 @@ import (
 // forwardProxy accepts tunnels by CONNECT or POST, over HTTP/1.1 or HTTP/2. It
 // writes the request's method and target into the tunnel, and then echoes the
 // client's bytes. It denies targets that start with "denied".
-func forwardProxy(_ *Pod, l net.Listener) {
+func serveForwardProxy(_ *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(serveTunnel)}
+	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(handleProxyTunnel)}
 	_ = server.Serve(l) // It returns when the pod stops.
 	_ = server.Close()
 }
 
-func serveTunnel(w http.ResponseWriter, r *http.Request) {
+func handleProxyTunnel(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
 	greeting := r.Method + " " + r.Host + ";"
 	switch {

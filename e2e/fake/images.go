@@ -25,19 +25,19 @@ import (
 )
 
 // Images are the applications that the manifests may name.
-var Images = map[string]Image{
-	"echo": echo, "greeter": greeter, "ratelimit": ratelimit, "extauthz": extauthz, "eastwest": eastwest,
-	"site": site, "processor": processor, "forwardproxy": forwardProxy, "frozen": frozen,
+var BuiltinImages = map[string]Image{
+	"echo": serveEcho, "greeter": serveGreeter, "ratelimit": serveRateLimit, "extauthz": serveExtAuthz, "eastwest": serveEastWestGateway,
+	"site": serveSite, "processor": serveExtProc, "forwardproxy": serveForwardProxy, "frozen": serveUnresponsive,
 }
 
 // echo speaks whatever is spoken to it on one port: HTTP/1.1, HTTP/2 without TLS and gRPC over it, WebSocket, HTTP over TLS, and
 // for everything else a TCP echo that begins with the pod's name.
-func echo(p *Pod, l net.Listener) {
+func serveEcho(p *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	inner := &connListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()}
-	server := &http.Server{Handler: &echoHandler{pod: p, seen: map[string]int{}}, Protocols: protocols}
+	server := &http.Server{Handler: &echoHandler{pod: p, rememberedCounts: map[string]int{}}, Protocols: protocols}
 	server.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
 		return context.WithValue(ctx, connUsageKey{}, new(connUsage))
 	}
@@ -57,9 +57,9 @@ func echo(p *Pod, l net.Listener) {
 			first, _ := b.r.Peek(min(4, b.r.Buffered())) // what is buffered is there
 			switch {
 			case first[0] == 0x16:
-				inner.give(tls.Server(b, appTLS()))
+				inner.enqueue(tls.Server(b, appTLSConfig()))
 			case slices.Contains([]string{"GET ", "POST", "PUT ", "DELE", "HEAD", "PRI ", "PATC", "OPTI"}, string(first)):
-				inner.give(b)
+				inner.enqueue(b)
 			default:
 				_, _ = io.WriteString(c, p.Name+":") // a peer that is gone shows in the copy
 				_, _ = io.Copy(c, b.r)
@@ -70,7 +70,7 @@ func echo(p *Pod, l net.Listener) {
 }
 
 // greeter speaks first, as SMTP and MySQL do, and then echoes lines.
-func greeter(p *Pod, l net.Listener) {
+func serveGreeter(p *Pod, l net.Listener) {
 	for {
 		c, err := l.Accept()
 		if err != nil {
@@ -85,7 +85,7 @@ func greeter(p *Pod, l net.Listener) {
 }
 
 // appTLS is the application's own certificate, of which the mesh knows nothing.
-var appTLS = sync.OnceValue(func() *tls.Config {
+var appTLSConfig = sync.OnceValue(func() *tls.Config {
 	s := httptest.NewUnstartedServer(nil)
 	s.StartTLS()
 	defer s.Close()
@@ -94,13 +94,13 @@ var appTLS = sync.OnceValue(func() *tls.Config {
 
 // certificates fills what manifests say of certificates: {ca} is the path of [appCA]'s file, and {client} the data of a Secret with it, and with a
 // certificate for clients and its key.
-func certificates(manifests string) string {
-	return strings.NewReplacer("{ca}", appCA(), "{key}", appKey(), "{client}", appClient()).Replace(manifests)
+func expandCertificates(manifests string) string {
+	return strings.NewReplacer("{ca}", appCAFile(), "{key}", appKeyFile(), "{client}", clientSecretData()).Replace(manifests)
 }
 
 // appClient is the certificate of the application itself: what counts is that one is shown.
-var appClient = sync.OnceValue(func() string {
-	c := appTLS().Certificates[0]
+var clientSecretData = sync.OnceValue(func() string {
+	c := appTLSConfig().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(c.PrivateKey)
 	if err != nil {
 		panic(err)
@@ -114,12 +114,12 @@ var appClient = sync.OnceValue(func() string {
 
 // appCA is a file with the certificate that appTLS can be verified with, whose names are example.com and *.example.com. In manifests it is
 // called {ca}.
-var appCA = sync.OnceValue(func() string {
+var appCAFile = sync.OnceValue(func() string {
 	f, err := os.CreateTemp("", "waypoint-app-ca-*.pem")
 	if err != nil {
 		panic(err)
 	}
-	err = pem.Encode(f, &pem.Block{Type: "CERTIFICATE", Bytes: appTLS().Certificates[0].Certificate[0]})
+	err = pem.Encode(f, &pem.Block{Type: "CERTIFICATE", Bytes: appTLSConfig().Certificates[0].Certificate[0]})
 	if err = errors.Join(err, f.Close()); err != nil {
 		panic(err)
 	}
@@ -128,12 +128,12 @@ var appCA = sync.OnceValue(func() string {
 
 // appKey is a file with the private key of the certificate in [appCA]. In
 // manifests it is called {key}.
-var appKey = sync.OnceValue(func() string {
-	key, err := x509.MarshalPKCS8PrivateKey(appTLS().Certificates[0].PrivateKey)
+var appKeyFile = sync.OnceValue(func() string {
+	key, err := x509.MarshalPKCS8PrivateKey(appTLSConfig().Certificates[0].PrivateKey)
 	if err != nil {
 		panic(err)
 	}
-	path := appCA() + ".key"
+	path := appCAFile() + ".key"
 	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600); err != nil {
 		panic(err)
 	}
@@ -142,7 +142,7 @@ var appKey = sync.OnceValue(func() string {
 
 // frozen is an HTTP/2 server that sends its SETTINGS and then never responds,
 // not even to a PING.
-func frozen(_ *Pod, l net.Listener) {
+func serveUnresponsive(_ *Pod, l net.Listener) {
 	const settings, ack = "\x00\x00\x00\x04\x00\x00\x00\x00\x00", "\x00\x00\x00\x04\x01\x00\x00\x00\x00"
 	for {
 		c, err := l.Accept()
@@ -174,7 +174,7 @@ type connListener struct {
 	addr   net.Addr
 }
 
-func (l *connListener) give(c net.Conn) {
+func (l *connListener) enqueue(c net.Conn) {
 	select {
 	case l.conns <- c:
 	case <-l.closed:
@@ -206,9 +206,9 @@ func (l *connListener) Addr() net.Addr { return l.addr }
 //	do-busy-at: POD    answers report their load: that pod's that it is busy, the others' that they are not; a gRPC answer's trailers do
 //	remember: NAME     counts the request; the answer to recall: NAME has the number as X-Seen
 type echoHandler struct {
-	pod  *Pod
-	mu   sync.Mutex
-	seen map[string]int // by name, in this pod
+	pod              *Pod
+	mu               sync.Mutex
+	rememberedCounts map[string]int // by name, in this pod
 }
 
 // connUsage counts the requests of one connection. A response reports the counts
@@ -218,46 +218,46 @@ type connUsage struct{ requests, active atomic.Int32 }
 type connUsageKey struct{}
 
 // attempts of one request may reach different pods.
-var attempts = struct {
+var attemptCounts = struct {
 	mu   sync.Mutex
 	byID map[string]int
 }{byID: map[string]int{}}
 
 func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if websocket.IsWebSocketUpgrade(r) {
-		h.webSocket(w, r)
+		h.serveWebSocket(w, r)
 		return
 	}
-	head := w.Header()
+	header := w.Header()
 	for k, v := range r.Header {
-		head["Saw-"+k] = v
+		header["Saw-"+k] = v
 	}
 	if usage, ok := r.Context().Value(connUsageKey{}).(*connUsage); ok {
-		head.Set("X-Conn-Requests", fmt.Sprint(usage.requests.Add(1)))
-		head.Set("X-Conn-Active", fmt.Sprint(usage.active.Add(1)))
+		header.Set("X-Conn-Requests", fmt.Sprint(usage.requests.Add(1)))
+		header.Set("X-Conn-Active", fmt.Sprint(usage.active.Add(1)))
 		defer usage.active.Add(-1)
 	}
 	id := r.Header.Get("X-Request-Id")
-	attempts.mu.Lock()
-	attempts.byID[id]++
-	n := attempts.byID[id]
-	attempts.mu.Unlock()
+	attemptCounts.mu.Lock()
+	attemptCounts.byID[id]++
+	n := attemptCounts.byID[id]
+	attemptCounts.mu.Unlock()
 	h.mu.Lock()
 	if name := r.Header.Get("Remember"); name != "" {
-		h.seen[name]++
+		h.rememberedCounts[name]++
 	}
-	head.Set("X-Seen", strconv.Itoa(h.seen[r.Header.Get("Recall")]))
+	header.Set("X-Seen", strconv.Itoa(h.rememberedCounts[r.Header.Get("Recall")]))
 	h.mu.Unlock()
 	if r.TLS != nil {
-		head.Set("X-Tls", r.TLS.ServerName)
-		head.Set("X-Client-Certificates", strconv.Itoa(len(r.TLS.PeerCertificates)))
+		header.Set("X-Tls", r.TLS.ServerName)
+		header.Set("X-Client-Certificates", strconv.Itoa(len(r.TLS.PeerCertificates)))
 	}
-	head.Set("X-Attempts", strconv.Itoa(n))
-	head.Set("X-Pod", h.pod.Name)
-	head.Set("X-Method", r.Method)
-	head.Set("X-Path", r.RequestURI)
-	head.Set("X-Host", r.Host)
-	head.Set("X-Proto", r.Proto)
+	header.Set("X-Attempts", strconv.Itoa(n))
+	header.Set("X-Pod", h.pod.Name)
+	header.Set("X-Method", r.Method)
+	header.Set("X-Path", r.RequestURI)
+	header.Set("X-Host", r.Host)
+	header.Set("X-Proto", r.Proto)
 	if d, err := time.ParseDuration(r.Header.Get("Do-Delay")); err == nil {
 		select {
 		case <-time.After(d):
@@ -282,29 +282,29 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		load = "TEXT rps_fractional=100,cpu_utilization=1"
 	}
 	if code := r.Header.Get("Do-Grpc-Head-Status"); code != "" {
-		head.Set("Content-Type", "application/grpc")
-		head.Set("Grpc-Status", code)
+		header.Set("Content-Type", "application/grpc")
+		header.Set("Grpc-Status", code)
 		_, _ = io.Copy(io.Discard, r.Body) // whoever counts messages sees all of them, however slow the machine
 		w.WriteHeader(status)
 		return
 	}
 	if strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-		head.Set("Content-Type", "application/grpc")
-		head.Set("Trailer", "Grpc-Status")
+		header.Set("Content-Type", "application/grpc")
+		header.Set("Trailer", "Grpc-Status")
 		w.WriteHeader(status)
 		_, _ = io.Copy(w, r.Body) // a client that is gone needs no answer
 		code := "0"
 		if c := r.Header.Get("Do-Grpc-Status"); c != "" {
 			code = c
 		}
-		head.Set("Grpc-Status", code)
+		header.Set("Grpc-Status", code)
 		if r.Header.Get("Do-Busy-At") != "" {
-			head.Set(http.TrailerPrefix+"Endpoint-Load-Metrics", load)
+			header.Set(http.TrailerPrefix+"Endpoint-Load-Metrics", load)
 		}
 		return
 	}
 	if r.Header.Get("Do-Busy-At") != "" {
-		head.Set("Endpoint-Load-Metrics", load)
+		header.Set("Endpoint-Load-Metrics", load)
 	}
 	w.WriteHeader(status)
 	if r.ContentLength == 0 {
@@ -314,7 +314,7 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(w, r.Body) // likewise
 }
 
-func (h *echoHandler) webSocket(w http.ResponseWriter, r *http.Request) {
+func (h *echoHandler) serveWebSocket(w http.ResponseWriter, r *http.Request) {
 	c, err := (&websocket.Upgrader{}).Upgrade(w, r, http.Header{"X-Pod": {h.pod.Name}})
 	if err != nil {
 		return
@@ -330,6 +330,6 @@ func (h *echoHandler) webSocket(w http.ResponseWriter, r *http.Request) {
 
 // DialWebSocket opens a WebSocket to a path of authority.
 func (p *Pod) DialWebSocket(ctx context.Context, authority, host, path string) (*websocket.Conn, *http.Response, error) {
-	d := websocket.Dialer{NetDialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.Tunnel(ctx, authority) }}
+	d := websocket.Dialer{NetDialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return p.OpenTunnel(ctx, authority) }}
 	return d.DialContext(ctx, "ws://"+host+path, nil)
 }

@@ -14,7 +14,7 @@ import (
 
 // mistakes are an option that is not honoured and decides nothing for echo-v1, a regular expression that is none for echo-v2, and a secret that is
 // missing for echo.
-const mistakes = `
+const badConfigManifests = `
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
 metadata: {name: via}
@@ -48,14 +48,14 @@ spec:
 
 // TestMistakesTakeNothingDown pushes an option that is not honoured, a broken regular expression and a missing secret, each to one of three services,
 // under 500 requests per second. No request fails on any of them, and the metric names what is not in force, until the mistakes are taken back.
-func TestMistakesTakeNothingDown(t *testing.T) {
+func TestBadConfigCausesNoOutage(t *testing.T) {
 	m := Start(t, Options{})
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	var requests, failed atomic.Int64
 	for _, addr := range []string{"10.96.0.10:80", "10.96.0.11:80", "10.96.0.12:80"} {
 		for range 5 {
-			c := m.kept("sleep", addr, false)
+			c := m.newKeepAliveClient("sleep", addr, false)
 			wg.Go(func() {
 				tick := time.NewTicker(30 * time.Millisecond) // 15 clients: 500 requests per second
 				defer tick.Stop()
@@ -81,7 +81,7 @@ func TestMistakesTakeNothingDown(t *testing.T) {
 		return lines
 	}
 	time.Sleep(300 * time.Millisecond)
-	m.Istiod.Apply(mistakes)
+	m.Istiod.Apply(badConfigManifests)
 	Eventually(t, "the metric names what is not in force", func() error {
 		all := strings.Join(behind(), "")
 		for _, service := range []string{"|echo.default", "|echo-v2.default"} {
@@ -92,7 +92,7 @@ func TestMistakesTakeNothingDown(t *testing.T) {
 		return nil
 	})
 	time.Sleep(time.Second)
-	m.Istiod.Delete(mistakes)
+	m.Istiod.Delete(badConfigManifests)
 	Eventually(t, "the mistakes are taken back", func() error {
 		if left := behind(); len(left) > 0 {
 			return fmt.Errorf("it has %s", left)

@@ -23,8 +23,8 @@ import (
 
 // Every field of AuthorizationPolicy, with every kind of value: a real istiod makes configuration of it, and both a real Envoy and our waypoint decide as
 // `waypoint conformance` expects.
-func TestMatrix(t *testing.T) {
-	binary, err := proxyproc.Built(t.Context(), t.TempDir())
+func TestConformanceMatrix(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n", "default").Output() //nolint:gosec // ours
 	testutil.NoError(t, err)
@@ -52,7 +52,7 @@ func TestMatrix(t *testing.T) {
 	}
 	id, err := m.ca.Issue("default", "waypoint")
 	testutil.NoError(t, err)
-	bootstrap, err := testmesh.Envoy(r, id)
+	bootstrap, err := testmesh.EnvoyBootstrap(r, id)
 	testutil.NoError(t, err)
 	theirs, err := envoy.Start(t.Context(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
 	testutil.NoError(t, err)
@@ -65,10 +65,10 @@ func TestMatrix(t *testing.T) {
 	dir := t.TempDir()
 	key, err := m.ca.KeyPEM()
 	testutil.NoError(t, err)
-	for name, text := range map[string]string{"mesh.yaml": base + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key)} {
+	for name, text := range map[string]string{"mesh.yaml": baseManifests + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key)} {
 		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
-	for name, waypoint := range map[string]string{"ours": *m.addr.Load(), "Envoy": address + ":15008"} {
+	for name, waypoint := range map[string]string{"ours": *m.hboneAddr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {
 			out, err := exec.CommandContext(t.Context(), binary, "conformance", "-f", filepath.Join(dir, "mesh.yaml"), "--waypoint", waypoint, //nolint:gosec // ours
 				"--ca-cert", filepath.Join(dir, "ca.pem"), "--ca-key", filepath.Join(dir, "key.pem"), "--probe", "Service/default/conformance-*",

@@ -11,10 +11,10 @@ import (
 )
 
 // A gRPC stream that is open when a policy comes which denies it does not go on.
-func TestOpenStreamMeetsADeny(t *testing.T) {
+func TestNewDenyPolicyClosesOpenStream(t *testing.T) {
 	t.Parallel()
 	m := Start(t, Options{})
-	c := m.Client("sleep").HTTP("10.96.0.10:80", true)
+	c := m.Client("sleep").HTTPClient("10.96.0.10:80", true)
 	body, client := io.Pipe()
 	defer func() { _ = client.Close() }()
 	ended := make(chan string, 1)

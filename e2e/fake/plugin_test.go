@@ -33,7 +33,7 @@ import (
 const registryPassword = "registry-password"
 
 // privateRegistry is a registry with the image plugin:1, for those who know its password. It returns its address.
-func privateRegistry(t *testing.T) string {
+func startPrivateRegistry(t *testing.T) string {
 	t.Helper()
 	images := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -66,9 +66,9 @@ func privateRegistry(t *testing.T) string {
 
 // A WasmPlugin as in Istio's task for waypoints runs, its image fetched with the pull secret that istiod sends beside it. The waypoint keeps the plugin without the
 // secret, so that no dump has it.
-func TestPluginFromARegistry(t *testing.T) {
+func TestWasmPluginFromPrivateRegistry(t *testing.T) {
 	t.Parallel()
-	host := privateRegistry(t)
+	host := startPrivateRegistry(t)
 	config := fmt.Sprintf(`{"auths": {%q: {"username": "reader", "password": %q}}}`, host, registryPassword)
 	m := Start(t, Options{Manifests: `
 apiVersion: v1
@@ -106,7 +106,7 @@ spec:
 	defer func() { _ = conn.Close() }()
 	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(t.Context())
 	testutil.NoError(t, err)
-	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: m.node(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin}}))
+	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: m.xdsNode(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin}}))
 	sent, err := stream.Recv()
 	testutil.NoError(t, err)
 	if len(sent.GetResources()) != 1 || !strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {

@@ -17,7 +17,7 @@ import (
 
 // Pod is a pod of the manifests: a client, a server or both.
 type Pod struct {
-	Name, Namespace, Account, IP string
+	Name, Namespace, ServiceAccount, IP string
 	// Network is that of the pod's label topology.istio.io/network; "" is the waypoint's.
 	Network string
 
@@ -25,13 +25,13 @@ type Pod struct {
 	Connections, Tunnels atomic.Int64
 	// Baggage is what the pod's ztunnel says of it in a CONNECT, or in the answer to one; set it before the first. Heard is what it was
 	// told last.
-	Baggage string
-	Heard   atomic.Value // string
+	Baggage     string
+	PeerBaggage atomic.Value // string
 
-	m      *Mesh
-	client *hbonepeer.Pool
-	apps   map[string]net.Listener // by the address that leads there
-	dead   bool                    // its node is
+	mesh         *Mesh
+	hbonePool    *hbonepeer.Pool
+	appListeners map[string]net.Listener // by the address that leads there
+	onDeadNode   bool                    // its node is
 }
 
 // deadNode is the nodeName of pods that Kubernetes still takes for ready, and whose address answers nothing at all.
@@ -41,24 +41,24 @@ const deadNode = "dead"
 type Image func(pod *Pod, l net.Listener)
 
 // run starts what a pod of the manifests has to run.
-func (m *Mesh) run(spec *corev1.Pod, images map[string]Image) error {
-	p := &Pod{Name: spec.Name, Namespace: spec.Namespace, Account: spec.Spec.ServiceAccountName, IP: spec.Status.PodIP, Network: spec.Labels[networkLabel], m: m, apps: map[string]net.Listener{}}
-	if p.Account == "" {
-		p.Account = "default"
+func (m *Mesh) startPod(spec *corev1.Pod, images map[string]Image) error {
+	p := &Pod{Name: spec.Name, Namespace: spec.Namespace, ServiceAccount: spec.Spec.ServiceAccountName, IP: spec.Status.PodIP, Network: spec.Labels[networkLabel], mesh: m, appListeners: map[string]net.Listener{}}
+	if p.ServiceAccount == "" {
+		p.ServiceAccount = "default"
 	}
 	if p.Namespace == "default" {
 		m.Pods[p.Name] = p
 	} else {
 		m.Pods[p.Name+"."+p.Namespace] = p
 	}
-	if p.dead = spec.Spec.NodeName == deadNode; p.dead {
+	if p.onDeadNode = spec.Spec.NodeName == deadNode; p.onDeadNode {
 		return nil
 	}
 	hbone := spec.Annotations["ambient.istio.io/redirection"] == "enabled"
 	for _, c := range spec.Spec.Containers {
 		image := images[c.Image]
 		if image == nil {
-			image = Images[c.Image]
+			image = BuiltinImages[c.Image]
 		}
 		if image == nil {
 			return fmt.Errorf("pod %s: no image %q", p.Name, c.Image)
@@ -73,34 +73,34 @@ func (m *Mesh) run(spec *corev1.Pod, images map[string]Image) error {
 			if hbone { // from outside, only the tunnel leads there
 				addr = "app " + addr
 			} else {
-				addr = inNetwork(p.Network, addr)
+				addr = networkAddress(p.Network, addr)
 			}
-			m.route(addr, l.Addr().String())
-			p.apps[addr] = l
+			m.addHost(addr, l.Addr().String())
+			p.appListeners[addr] = l
 			if port.HostPort != 0 { // open to all networks
-				m.route(fmt.Sprintf("%s:%d", port.HostIP, port.HostPort), l.Addr().String())
+				m.addHost(fmt.Sprintf("%s:%d", port.HostIP, port.HostPort), l.Addr().String())
 			}
 		}
 	}
 	if hbone {
-		return p.terminate()
+		return p.startHBONEServer()
 	}
 	return nil
 }
 
 // stop ends the pod's applications, and the connections to them. The pod stays.
-func (p *Pod) stop() {
-	for addr, l := range p.apps {
-		p.m.unroute(addr)
+func (p *Pod) stopApps() {
+	for addr, l := range p.appListeners {
+		p.mesh.removeHost(addr)
 		_ = l.Close() // the application ends with it
 	}
 }
 
 // podListener binds what the mesh knows as that address: any port of loopback, but for Envoy, which dials addresses as they are, the address itself where
 // others may come.
-func (m *Mesh) podListener(address string, open bool) (net.Listener, error) {
+func (m *Mesh) podListener(address string, exposed bool) (net.Listener, error) {
 	real := "127.0.0.1:0"
-	if onEnvoy() && open {
+	if isEnvoyRun() && exposed {
 		real = address
 	}
 	l, err := net.Listen("tcp", real)
@@ -112,46 +112,46 @@ func (m *Mesh) podListener(address string, open bool) (net.Listener, error) {
 
 // terminate serves HBONE on the pod's port 15008, as its node's ztunnel does: mutual TLS with the pod's certificate, and each
 // CONNECT becomes a TCP connection to the application. Only the waypoint may come.
-func (p *Pod) terminate() error {
-	id, err := p.m.ca.Issue(p.Namespace, p.Account)
+func (p *Pod) startHBONEServer() error {
+	id, err := p.mesh.ca.Issue(p.Namespace, p.ServiceAccount)
 	if err != nil {
 		return err
 	}
-	l, err := p.m.podListener(p.IP+":15008", true)
+	l, err := p.mesh.podListener(p.IP+":15008", true)
 	if err != nil {
 		return err
 	}
-	cfg := id.TLS("spiffe://cluster.local/ns/default/sa/waypoint")
-	p.m.route(inNetwork(p.Network, p.IP+":15008"), l.Addr().String())
+	cfg := id.TLSConfig("spiffe://cluster.local/ns/default/sa/waypoint")
+	p.mesh.addHost(networkAddress(p.Network, p.IP+":15008"), l.Addr().String())
 	go func() {
 		for {
 			raw, err := l.Accept()
 			if err != nil {
 				return
 			}
-			go p.serveHBONE(tls.Server(raw, cfg), p.connect)
+			go p.serveHBONE(tls.Server(raw, cfg), p.handleConnect)
 		}
 	}()
 	return nil
 }
 
 // connect serves one CONNECT.
-func (p *Pod) connect(w http.ResponseWriter, r *http.Request) {
-	real, ok := p.application(r.Host)
+func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
+	real, ok := p.lookupApplication(r.Host)
 	if r.Method != http.MethodConnect || !ok {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
 	p.Tunnels.Add(1)
-	p.Heard.Store(r.Header.Get("baggage"))
+	p.PeerBaggage.Store(r.Header.Get("baggage"))
 	if p.Baggage != "" {
 		w.Header().Set("baggage", p.Baggage)
 	}
-	relay(w, r, real)
+	relayTunnel(w, r, real)
 }
 
 // relay joins a CONNECT to a TCP connection.
-func relay(w http.ResponseWriter, r *http.Request, real string) {
+func relayTunnel(w http.ResponseWriter, r *http.Request, real string) {
 	var d net.Dialer
 	conn, err := d.DialContext(r.Context(), "tcp", real)
 	if err != nil {
@@ -169,7 +169,7 @@ func relay(w http.ResponseWriter, r *http.Request, real string) {
 		}
 		_ = app.CloseWrite()
 	}()
-	_, err = io.Copy(flushing{w}, app)
+	_, err = io.Copy(flushingWriter{w}, app)
 	_ = app.Close()
 	if err != nil && !errors.Is(err, context.Canceled) {
 		panic(http.ErrAbortHandler) // resets the stream
@@ -177,9 +177,9 @@ func relay(w http.ResponseWriter, r *http.Request, real string) {
 }
 
 // flushing sends each write at once.
-type flushing struct{ w http.ResponseWriter }
+type flushingWriter struct{ w http.ResponseWriter }
 
-func (f flushing) Write(b []byte) (int, error) {
+func (f flushingWriter) Write(b []byte) (int, error) {
 	n, err := f.w.Write(b)
 	if err == nil {
 		err = http.NewResponseController(f.w).Flush()

@@ -12,24 +12,24 @@ import (
 
 // ratelimit is a rate limit service with the limits of Istio's samples: one request a minute for PATH "/", a hundred for each other one. Its
 // minutes do not end.
-func ratelimit(_ *Pod, l net.Listener) {
+func serveRateLimit(_ *Pod, l net.Listener) {
 	s := grpc.NewServer()
-	servicev3.RegisterRateLimitServiceServer(s, &limiter{seen: map[string]uint32{}})
+	servicev3.RegisterRateLimitServiceServer(s, &rateLimitService{countByPath: map[string]uint32{}})
 	_ = s.Serve(l) // ends with the listener
 }
 
-type limiter struct {
+type rateLimitService struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	mu   sync.Mutex
-	seen map[string]uint32
+	mu          sync.Mutex
+	countByPath map[string]uint32
 }
 
-func (s *limiter) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *rateLimitService) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	a := &servicev3.RateLimitResponse{OverallCode: servicev3.RateLimitResponse_OK}
 	for _, d := range q.GetDescriptors() {
-		status := s.count(q.GetDomain(), d)
+		status := s.checkDescriptor(q.GetDomain(), d)
 		if a.Statuses = append(a.Statuses, status); status.GetCode() == servicev3.RateLimitResponse_OVER_LIMIT {
 			a.OverallCode = servicev3.RateLimitResponse_OVER_LIMIT
 		}
@@ -37,7 +37,7 @@ func (s *limiter) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitReque
 	return a, nil
 }
 
-func (s *limiter) count(domain string, d *ratelimitv3.RateLimitDescriptor) *servicev3.RateLimitResponse_DescriptorStatus {
+func (s *rateLimitService) checkDescriptor(domain string, d *ratelimitv3.RateLimitDescriptor) *servicev3.RateLimitResponse_DescriptorStatus {
 	status := &servicev3.RateLimitResponse_DescriptorStatus{Code: servicev3.RateLimitResponse_OK}
 	e := d.GetEntries()
 	if domain != "echo-ratelimit" || len(e) != 1 || e[0].GetKey() != "PATH" {
@@ -48,11 +48,11 @@ func (s *limiter) count(domain string, d *ratelimitv3.RateLimitDescriptor) *serv
 		limit = 1
 	}
 	status.CurrentLimit = &servicev3.RateLimitResponse_RateLimit{RequestsPerUnit: limit, Unit: servicev3.RateLimitResponse_RateLimit_MINUTE}
-	if s.seen[path] == limit {
+	if s.countByPath[path] == limit {
 		status.Code = servicev3.RateLimitResponse_OVER_LIMIT
 		return status
 	}
-	s.seen[path]++
-	status.LimitRemaining = limit - s.seen[path]
+	s.countByPath[path]++
+	status.LimitRemaining = limit - s.countByPath[path]
 	return status
 }

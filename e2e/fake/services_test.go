@@ -56,7 +56,7 @@ spec:
 // What the benchmark of many services sends for each of them is what istiod makes for a Service with one HTTP port and one pod.
 // Not compared are the access log, which all meshes of this package have, and what istiod writes into spans of the waypoint's own
 // node.
-func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
+func TestBenchmarkServicesMatchIstiod(t *testing.T) {
 	t.Parallel()
 	const n = 3
 	pod := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 5, byte(i + 1)}) }
@@ -66,40 +66,40 @@ func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
 	}
 	m := Start(t, Options{Manifests: b.String() + benchPolicy})
 	many, err := testmesh.Services{
-		Config: testmesh.Config{Listen: pod(0), Pod: pod(0), VIP: testmesh.ServiceVIP(0)}, Count: n, Pod: pod,
+		Config: testmesh.Config{Listen: pod(0), Pod: pod(0), VIP: testmesh.ServiceVIP(0)}, Count: n, PodAddr: pod,
 	}.Resources()
 	testutil.NoError(t, err)
 	l, err := many.Listener(n)
 	testutil.NoError(t, err)
 
-	theirs, ours := listener(t, m.held(xdsclient.TypeListener, "main_internal")), listener(t, l.GetResource())
+	theirs, got := unmarshalListener(t, m.receivedResource(xdsclient.TypeListener, "main_internal")), unmarshalListener(t, l.GetResource())
 	chains, ranges := map[string]string{}, map[string]string{}
 	for _, c := range theirs.GetFilterChains() {
-		chains[c.GetName()] = inWords(t, withoutNode(t, c))
+		chains[c.GetName()] = toStableJSON(t, stripNodeSpecifics(t, c))
 	}
 	for _, r := range ipRanges(t, theirs) {
-		ranges[r.GetRanges()[0].GetAddressPrefix()] = inWords(t, r)
+		ranges[r.GetRanges()[0].GetAddressPrefix()] = toStableJSON(t, r)
 	}
-	if len(ours.GetFilterChains()) != n || len(ipRanges(t, ours)) != n {
-		t.Fatalf("%d chains and %d ranges", len(ours.GetFilterChains()), len(ipRanges(t, ours)))
+	if len(got.GetFilterChains()) != n || len(ipRanges(t, got)) != n {
+		t.Fatalf("%d chains and %d ranges", len(got.GetFilterChains()), len(ipRanges(t, got)))
 	}
 	for i := range n {
-		c, r := ours.GetFilterChains()[i], ipRanges(t, ours)[i]
-		equal(t, "chain "+c.GetName(), inWords(t, withoutNode(t, c)), chains[c.GetName()])
-		equal(t, "range of "+c.GetName(), inWords(t, r), ranges[testmesh.ServiceVIP(i).String()])
+		c, r := got.GetFilterChains()[i], ipRanges(t, got)[i]
+		checkSameLines(t, "chain "+c.GetName(), toStableJSON(t, stripNodeSpecifics(t, c)), chains[c.GetName()])
+		checkSameLines(t, "range of "+c.GetName(), toStableJSON(t, r), ranges[testmesh.ServiceVIP(i).String()])
 
 		cluster := many.Cluster(i)
-		equal(t, "cluster "+cluster.GetName(), inWords(t, unpacked(t, cluster.GetResource(), &clusterv3.Cluster{})),
-			inWords(t, unpacked(t, m.held(xdsclient.TypeCluster, cluster.GetName()), &clusterv3.Cluster{})))
+		checkSameLines(t, "cluster "+cluster.GetName(), toStableJSON(t, unmarshalAny(t, cluster.GetResource(), &clusterv3.Cluster{})),
+			toStableJSON(t, unmarshalAny(t, m.receivedResource(xdsclient.TypeCluster, cluster.GetName()), &clusterv3.Cluster{})))
 		e, err := many.Endpoints(i, pod(i))
 		testutil.NoError(t, err)
-		equal(t, "endpoints "+e.GetName(), inWords(t, unpacked(t, e.GetResource(), &endpointv3.ClusterLoadAssignment{})),
-			inWords(t, unpacked(t, m.held(xdsclient.TypeEndpoint, e.GetName()), &endpointv3.ClusterLoadAssignment{})))
+		checkSameLines(t, "endpoints "+e.GetName(), toStableJSON(t, unmarshalAny(t, e.GetResource(), &endpointv3.ClusterLoadAssignment{})),
+			toStableJSON(t, unmarshalAny(t, m.receivedResource(xdsclient.TypeEndpoint, e.GetName()), &endpointv3.ClusterLoadAssignment{})))
 	}
 }
 
 // held is a resource as istiod sent it.
-func (m *Mesh) held(typeURL, name string) *anypb.Any {
+func (m *Mesh) receivedResource(typeURL, name string) *anypb.Any {
 	m.T.Helper()
 	r, ok := m.Server.XDS().Get(typeURL, name)
 	if !ok {
@@ -108,31 +108,31 @@ func (m *Mesh) held(typeURL, name string) *anypb.Any {
 	return r.Any()
 }
 
-func unpacked[T proto.Message](t *testing.T, a *anypb.Any, into T) T {
+func unmarshalAny[T proto.Message](t *testing.T, a *anypb.Any, into T) T {
 	t.Helper()
 	testutil.NoError(t, a.UnmarshalTo(into))
 	return into
 }
 
-func listener(t *testing.T, a *anypb.Any) *listenerv3.Listener {
+func unmarshalListener(t *testing.T, a *anypb.Any) *listenerv3.Listener {
 	t.Helper()
-	return unpacked(t, a, &listenerv3.Listener{})
+	return unmarshalAny(t, a, &listenerv3.Listener{})
 }
 
 func ipRanges(t *testing.T, l *listenerv3.Listener) []*matcherv3.IPMatcher_IPRangeMatcher {
 	t.Helper()
 	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
-	return unpacked(t, packed, &matcherv3.IPMatcher{}).GetRangeMatchers()
+	return unmarshalAny(t, packed, &matcherv3.IPMatcher{}).GetRangeMatchers()
 }
 
 // withoutNode takes out of an HTTP chain what depends on this mesh and its node.
-func withoutNode(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
+func stripNodeSpecifics(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChain {
 	t.Helper()
 	for _, f := range c.GetFilters() {
 		if !f.GetTypedConfig().MessageIs(&hcmv3.HttpConnectionManager{}) {
 			continue
 		}
-		h := unpacked(t, f.GetTypedConfig(), &hcmv3.HttpConnectionManager{})
+		h := unmarshalAny(t, f.GetTypedConfig(), &hcmv3.HttpConnectionManager{})
 		h.AccessLog = nil
 		for _, tag := range h.GetTracing().GetCustomTags() {
 			if l := tag.GetLiteral(); l != nil {
@@ -144,24 +144,24 @@ func withoutNode(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChai
 	return c
 }
 
-func inWords(t *testing.T, m proto.Message) string {
+func toStableJSON(t *testing.T, m proto.Message) string {
 	t.Helper()
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(m)
 	testutil.NoError(t, err)
 	return strings.ReplaceAll(string(raw), ":  ", ": ") // protojson varies its spaces on purpose
 }
 
-func equal(t *testing.T, what, ours, istiods string) {
+func checkSameLines(t *testing.T, name, got, want string) {
 	t.Helper()
-	if ours == istiods {
+	if got == want {
 		return
 	}
-	a, b := strings.Split(ours, "\n"), strings.Split(istiods, "\n")
+	a, b := strings.Split(got, "\n"), strings.Split(want, "\n")
 	for i := range a {
 		if i >= len(b) || a[i] != b[i] {
-			t.Errorf("%s: line %d is %q, istiod has %q", what, i+1, a[i], strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
+			t.Errorf("%s: line %d is %q, istiod has %q", name, i+1, a[i], strings.Join(b[min(i, len(b)):min(i+1, len(b))], ""))
 			return
 		}
 	}
-	t.Errorf("%s: istiod has more", what)
+	t.Errorf("%s: istiod has more", name)
 }

@@ -24,7 +24,7 @@ import (
 //
 // The path /healthz fails in a pod whose name ends in "-ill", and /moved
 // redirects to /new.
-func site(p *Pod, l net.Listener) {
+func serveSite(p *Pod, l net.Listener) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
@@ -39,26 +39,26 @@ func site(p *Pod, l net.Listener) {
 			}
 			return
 		}
-		head := w.Header()
+		header := w.Header()
 		for k, v := range r.Header {
 			if !strings.HasPrefix(k, "Do-") {
-				head["Saw-"+k] = v
+				header["Saw-"+k] = v
 			}
 		}
-		attempts.mu.Lock()
-		attempts.byID[r.Header.Get("X-Request-Id")]++
-		n := attempts.byID[r.Header.Get("X-Request-Id")]
-		attempts.mu.Unlock()
-		head.Set("X-Attempts", strconv.Itoa(n))
-		head.Set("X-Pod", p.Name)
-		head.Set("X-Path", r.RequestURI)
-		head.Set("X-Host", r.Host)
-		head.Set("X-Method", r.Method)
-		head.Set("X-Got", strconv.Itoa(len(got)))
-		head.Set("X-Framing", strings.Join(r.TransferEncoding, ","))
+		attemptCounts.mu.Lock()
+		attemptCounts.byID[r.Header.Get("X-Request-Id")]++
+		n := attemptCounts.byID[r.Header.Get("X-Request-Id")]
+		attemptCounts.mu.Unlock()
+		header.Set("X-Attempts", strconv.Itoa(n))
+		header.Set("X-Pod", p.Name)
+		header.Set("X-Path", r.RequestURI)
+		header.Set("X-Host", r.Host)
+		header.Set("X-Method", r.Method)
+		header.Set("X-Got", strconv.Itoa(len(got)))
+		header.Set("X-Framing", strings.Join(r.TransferEncoding, ","))
 		for _, h := range r.Header.Values("Do-Header") {
 			k, v, _ := strings.Cut(h, ": ")
-			head.Add(k, v)
+			header.Add(k, v)
 		}
 		if d, err := time.ParseDuration(r.Header.Get("Do-Delay")); err == nil {
 			time.Sleep(d)
@@ -74,7 +74,7 @@ func site(p *Pod, l net.Listener) {
 		case r.URL.Path == "/healthz" && strings.HasSuffix(p.Name, "-ill"):
 			status = http.StatusServiceUnavailable
 		case r.URL.Path == "/moved":
-			head.Set("Location", "http://"+r.Host+"/new")
+			header.Set("Location", "http://"+r.Host+"/new")
 			status = http.StatusFound
 		}
 		body := r.Header.Get("Do-Body")
@@ -87,8 +87,8 @@ func site(p *Pod, l net.Listener) {
 		pause, err := time.ParseDuration(r.Header.Get("Do-Pause"))
 		if err == nil {
 			w.WriteHeader(status)
-			for piece := range strings.SplitSeq(body, "|") {
-				_, _ = io.WriteString(w, piece)
+			for chunk := range strings.SplitSeq(body, "|") {
+				_, _ = io.WriteString(w, chunk)
 				_ = http.NewResponseController(w).Flush()
 				time.Sleep(pause)
 			}
@@ -100,10 +100,10 @@ func site(p *Pod, l net.Listener) {
 			_, _ = io.WriteString(z, body)
 			_ = z.Close()
 			body = b.String()
-			head.Set("Content-Encoding", "gzip")
+			header.Set("Content-Encoding", "gzip")
 		}
 		if status != http.StatusNoContent && status != http.StatusNotModified {
-			head.Set("Content-Length", strconv.Itoa(len(body)))
+			header.Set("Content-Length", strconv.Itoa(len(body)))
 		}
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)

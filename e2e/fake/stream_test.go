@@ -56,7 +56,7 @@ func TestGRPCInterop(t *testing.T) {
 	}}})
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return m.Client("sleep").Tunnel(ctx, addr) }))
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return m.Client("sleep").OpenTunnel(ctx, addr) }))
 		testutil.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		c := testgrpc.NewTestServiceClient(conn)
@@ -67,7 +67,7 @@ func TestGRPCInterop(t *testing.T) {
 		interop.DoServerStreaming(ctx, c)
 		interop.DoPingPong(ctx, c)
 		interop.DoEmptyStream(ctx, c)
-		sleepingServer(ctx, t, c)
+		checkSleepingServerTimeout(ctx, t, c)
 		interop.DoCancelAfterBegin(ctx, c)
 		interop.DoCancelAfterFirstResponse(ctx, c)
 		interop.DoCustomMetadata(ctx, c)
@@ -84,7 +84,7 @@ func TestGRPCInterop(t *testing.T) {
 
 // sleepingServer is grpc's test of that name, which insists on the client's own timer. The server has the same deadline and resets the
 // stream, and of that the client may hear first: its timer may come a millisecond late.
-func sleepingServer(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
+func checkSleepingServerTimeout(ctx context.Context, t *testing.T, c testgrpc.TestServiceClient) {
 	t.Helper()
 	deadline := time.Now().Add(time.Millisecond)
 	ctx, cancel := context.WithDeadline(ctx, deadline)
@@ -128,7 +128,7 @@ func TestLargeBodies(t *testing.T) {
 	t.Parallel()
 	const size = 20 << 20
 	sum := sha256.New()
-	_, err := io.CopyN(sum, &pattern{}, size)
+	_, err := io.CopyN(sum, &patternReader{}, size)
 	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -138,7 +138,7 @@ func TestLargeBodies(t *testing.T) {
 			fmt.Fprintf(w, "%d %x", n, got.Sum(nil))
 			return
 		}
-		_, _ = io.CopyN(w, &pattern{}, size) // likewise
+		_, _ = io.CopyN(w, &patternReader{}, size) // likewise
 	})
 	m := Start(t, Options{Manifests: bulkService, Images: map[string]Image{"bulk": func(_ *Pod, l net.Listener) {
 		p := new(http.Protocols)
@@ -150,9 +150,9 @@ func TestLargeBodies(t *testing.T) {
 		addr string
 		h2   bool
 	}{{"10.96.0.51:80", false}, {"10.96.0.51:81", true}, {"10.96.0.51:90", false}} {
-		client := m.Client("sleep").HTTP(c.addr, c.h2)
+		client := m.Client("sleep").HTTPClient(c.addr, c.h2)
 		client.Timeout = time.Minute
-		resp, err := client.Post("http://bulk/", "application/octet-stream", io.LimitReader(&pattern{}, size))
+		resp, err := client.Post("http://bulk/", "application/octet-stream", io.LimitReader(&patternReader{}, size))
 		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
 		testutil.NoError(t, err)
@@ -173,9 +173,9 @@ func TestLargeBodies(t *testing.T) {
 }
 
 // pattern is an endless stream whose parts differ.
-type pattern struct{ n uint32 }
+type patternReader struct{ n uint32 }
 
-func (p *pattern) Read(b []byte) (int, error) {
+func (p *patternReader) Read(b []byte) (int, error) {
 	for i := range b {
 		p.n++
 		b[i] = byte(p.n >> (p.n % 16))
@@ -195,7 +195,7 @@ spec:
   trafficPolicy:
     loadBalancer: {consistentHash: {httpHeaderName: x-user}}
 `})
-	c := m.Client("sleep").HTTP("10.96.0.10:80", false)
+	c := m.Client("sleep").HTTPClient("10.96.0.10:80", false)
 	seen := map[string]bool{}
 	for user := range 32 {
 		pods := map[string]bool{}

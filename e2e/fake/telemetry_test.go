@@ -14,13 +14,13 @@ import (
 )
 
 // logLine waits for the access log's line of a request.
-func logLine(t *testing.T, match func(map[string]any) bool) map[string]any {
+func waitForLogLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 	t.Helper()
 	var found map[string]any
-	var log logReader
+	var log accessLogReader
 	seen := 0
 	Eventually(t, "the line is in the access log", func() error {
-		lines, err := log.next()
+		lines, err := log.readNewLines()
 		testutil.NoError(t, err)
 		for _, l := range lines {
 			if match(l) {
@@ -34,7 +34,7 @@ func logLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 	return found
 }
 
-const getOnly = `
+const getOnlyPolicy = `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: get-only}
@@ -44,7 +44,7 @@ spec:
   rules: [{to: [{operation: {methods: [GET]}}]}]
 `
 
-func send(t *testing.T, c *http.Client, method, url, id string) {
+func sendWithRequestID(t *testing.T, c *http.Client, method, url, id string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, nil)
 	testutil.NoError(t, err)
@@ -61,13 +61,13 @@ func send(t *testing.T, c *http.Client, method, url, id string) {
 // that policy refused.
 func TestAccessLog(t *testing.T) {
 	t.Parallel()
-	m := Start(t, Options{Manifests: getOnly})
-	c := m.Client("sleep").HTTP("10.96.0.11:80", false)
-	send(t, c, "GET", "http://echo-v1/hello?x=y", "log-allowed")
-	send(t, c, "POST", "http://echo-v1/hello", "log-denied")
+	m := Start(t, Options{Manifests: getOnlyPolicy})
+	c := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	sendWithRequestID(t, c, "GET", "http://echo-v1/hello?x=y", "log-allowed")
+	sendWithRequestID(t, c, "POST", "http://echo-v1/hello", "log-denied")
 	check := func(id string, want map[string]string) {
 		t.Helper()
-		l := logLine(t, func(l map[string]any) bool { return l["request_id"] == id })
+		l := waitForLogLine(t, func(l map[string]any) bool { return l["request_id"] == id })
 		for field, w := range want {
 			got := ""
 			if v := l[field]; v != nil {
@@ -101,14 +101,14 @@ func TestAccessLog(t *testing.T) {
 	})
 	check("log-denied", denied)
 
-	conn, err := m.Client("curl").Tunnel(t.Context(), "10.96.0.11:90") // an HTTP-only ALLOW lets nobody through here
+	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.11:90") // an HTTP-only ALLOW lets nobody through here
 	if err == nil {
 		_, err = conn.Read(make([]byte, 1))
 	}
 	if err == nil {
 		t.Error("the session was not refused")
 	}
-	l := logLine(t, func(l map[string]any) bool {
+	l := waitForLogLine(t, func(l map[string]any) bool {
 		a, _ := l["downstream_local_address"].(string)
 		r, _ := l["downstream_remote_address"].(string)
 		// Other tests have such sessions, too, which an authorization service refuses: those have no termination details.
@@ -120,7 +120,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 // metric returns the label sets of the samples of a metric, with their values.
-func (m *Mesh) metric(name string) []map[string]string {
+func (m *Mesh) metricSamples(name string) []map[string]string {
 	var b bytes.Buffer
 	testutil.NoError(m.T, m.Server.Registry().WriteProxy(&b))
 	var out []map[string]string
@@ -143,19 +143,19 @@ func (m *Mesh) metric(name string) []map[string]string {
 // dashboards and Kiali are made of.
 func TestMetrics(t *testing.T) {
 	t.Parallel()
-	m := Start(t, Options{Manifests: getOnly})
+	m := Start(t, Options{Manifests: getOnlyPolicy})
 	Eventually(t, "peers are known", func() error {
 		if n := m.Server.Workloads(); n < 5 {
 			return fmt.Errorf("%d workloads", n)
 		}
 		return nil
 	})
-	c := m.Client("sleep").HTTP("10.96.0.11:80", false)
+	c := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
 	for i := range 3 {
-		send(t, c, "GET", "http://echo-v1/", fmt.Sprint("metrics-", i))
+		sendWithRequestID(t, c, "GET", "http://echo-v1/", fmt.Sprint("metrics-", i))
 	}
-	send(t, c, "POST", "http://echo-v1/", "metrics-denied")
-	conn, err := m.Client("curl").Tunnel(t.Context(), "10.96.0.10:90")
+	sendWithRequestID(t, c, "POST", "http://echo-v1/", "metrics-denied")
+	conn, err := m.Client("curl").OpenTunnel(t.Context(), "10.96.0.10:90")
 	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
 	testutil.NoError(t, err)
@@ -179,7 +179,7 @@ func TestMetrics(t *testing.T) {
 	maps.Copy(denied, map[string]string{"response_code": "403", "destination_workload": "unknown", "": "1"})
 	for name, want := range map[string]map[string]string{"served": served, "denied": denied} {
 		Eventually(t, name, func() error {
-			samples := m.metric("istio_requests_total")
+			samples := m.metricSamples("istio_requests_total")
 			var err error
 			for _, s := range samples {
 				if s["response_code"] != want["response_code"] {
@@ -197,7 +197,7 @@ func TestMetrics(t *testing.T) {
 	}
 	Eventually(t, "TCP", func() error {
 		for _, name := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_received_bytes_total", "istio_tcp_sent_bytes_total"} {
-			samples := m.metric(name)
+			samples := m.metricSamples(name)
 			if len(samples) != 1 {
 				return fmt.Errorf("%s: %v", name, samples)
 			}
@@ -241,10 +241,10 @@ spec:
       disabled: true
 `})
 	for _, addr := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
-		send(t, m.Client("sleep").HTTP(addr, false), "GET", "http://host.example/", "override-"+addr)
+		sendWithRequestID(t, m.Client("sleep").HTTPClient(addr, false), "GET", "http://host.example/", "override-"+addr)
 	}
 	by := func(metric, service string) (map[string]string, bool) {
-		for _, s := range m.metric(metric) {
+		for _, s := range m.metricSamples(metric) {
 			if s["destination_service_name"] == service {
 				return s, true
 			}
@@ -278,7 +278,7 @@ spec:
 	if _, ok := by("istio_request_bytes_count", "echo-v2"); !ok {
 		t.Error("the other service has lost its metric")
 	}
-	for _, p := range census(m.Server.Report()) {
+	for _, p := range censusProblems(m.Server.Report()) {
 		t.Error(p)
 	}
 }

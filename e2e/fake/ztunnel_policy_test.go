@@ -20,14 +20,14 @@ import (
 )
 
 // What package istio says that a ztunnel decides is what comes of the policies that istiod sends to ztunnels.
-func TestZtunnelPoliciesAreIstiods(t *testing.T) {
+func TestZtunnelDecisionsMatchIstiod(t *testing.T) {
 	t.Parallel()
 	const n = 400
 	random := rand.New(rand.NewPCG(3, 4))
 	var policies []istio.Policy
 	var text strings.Builder
 	for i := range n {
-		spec := randomSpec(random)
+		spec := randomPolicySpec(random)
 		p := istio.Policy{Namespace: "shop", Name: fmt.Sprintf("p%d", i), Spec: &securityv1beta1.AuthorizationPolicy{}}
 		if err := yaml.Unmarshal([]byte(spec), p.Spec); err != nil {
 			t.Fatalf("%v in\n%s", err, spec)
@@ -41,14 +41,14 @@ func TestZtunnelPoliciesAreIstiods(t *testing.T) {
 	if len(policies) < n/2 {
 		t.Fatalf("%d of %d policies are valid", len(policies), n)
 	}
-	m := &manifests{}
+	m := &manifestSet{}
 	if _, err := m.parse(text.String()); err != nil {
 		t.Fatal(err)
 	}
 	i := newIstiod(t, m, "")
 	sent := map[string]*security.Authorization{}
 	for end := time.Now().Add(30 * time.Second); len(sent) < len(policies) && time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-		for _, p := range i.fake.Env().Policies(nil) {
+		for _, p := range i.discovery.Env().Policies(nil) {
 			sent[p.Authorization.GetName()] = p.Authorization
 		}
 	}
@@ -68,7 +68,7 @@ func TestZtunnelPoliciesAreIstiods(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, q := range connections() {
+		for _, q := range sampleConnections() {
 			r, err := q.Request(pathnorm.None)
 			if err != nil {
 				t.Fatal(err)
@@ -87,7 +87,7 @@ func TestZtunnelPoliciesAreIstiods(t *testing.T) {
 	}
 }
 
-func connections() []query.Query {
+func sampleConnections() []query.Query {
 	var out []query.Query
 	for _, source := range []string{"", "cluster.local/ns/web/sa/front", "cluster.local/ns/shop/sa/waypoint", "old/ns/web/sa/front"} {
 		for _, port := range []uint16{80, 8080} {
@@ -100,7 +100,7 @@ func connections() []query.Query {
 }
 
 // randomSpec is a policy with a few of the fields that ztunnels know, and of those that they do not.
-func randomSpec(r *rand.Rand) string {
+func randomPolicySpec(r *rand.Rand) string {
 	pick := func(of ...string) string { return of[r.IntN(len(of))] }
 	some := func(fields ...string) string {
 		var out []string
@@ -158,12 +158,12 @@ func randomSpec(r *rand.Rand) string {
 func ztunnelMatches(a *security.Authorization, q *query.Query) bool {
 	return slices.ContainsFunc(a.GetGroups(), func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.GetRules(), func(clause *security.Rules) bool {
-			return len(clause.GetMatches()) > 0 && !slices.ContainsFunc(clause.GetMatches(), func(m *security.Match) bool { return fits(m, q) })
+			return len(clause.GetMatches()) > 0 && !slices.ContainsFunc(clause.GetMatches(), func(m *security.Match) bool { return connectionMatches(m, q) })
 		})
 	})
 }
 
-func fits(m *security.Match, q *query.Query) bool {
+func connectionMatches(m *security.Match, q *query.Query) bool {
 	var namespace, account string
 	if parts := strings.Split(q.Source, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
@@ -180,8 +180,8 @@ func fits(m *security.Match, q *query.Query) bool {
 			return netip.PrefixFrom(base, int(a.GetLength())).Masked().Contains(ip)
 		}
 	}
-	principal := func(s *security.StringMatch) bool { return q.Source != "" && textFits(s, q.Source) }
-	inNamespace := func(s *security.StringMatch) bool { return textFits(s, namespace) }
+	principal := func(s *security.StringMatch) bool { return q.Source != "" && stringMatches(s, q.Source) }
+	inNamespace := func(s *security.StringMatch) bool { return stringMatches(s, namespace) }
 	isAccount := func(s *security.ServiceAccountMatch) bool {
 		return q.Source != "" && s.GetNamespace() == namespace && s.GetServiceAccount() == account
 	}
@@ -195,7 +195,7 @@ func fits(m *security.Match, q *query.Query) bool {
 	return ok && !empty
 }
 
-func textFits(m *security.StringMatch, s string) bool {
+func stringMatches(m *security.StringMatch, s string) bool {
 	switch m := m.GetMatchType().(type) {
 	case *security.StringMatch_Exact:
 		return s == m.Exact

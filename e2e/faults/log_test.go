@@ -17,24 +17,24 @@ import (
 
 // A node's log agent hangs, and the pipe that is the waypoint's standard output is full. The waypoint starts, takes its configuration,
 // becomes ready, and ends when it is told to.
-func TestNobodyReadsTheLog(t *testing.T) {
+func TestBlockedStdoutDoesNotBlockWaypoint(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	testutil.NoError(t, err)
 	defer func() { _, _ = reader.Close(), writer.Close() }()
-	fill(t, writer)
+	fillPipe(t, writer)
 
-	binary, err := proxyproc.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	proxy := start(t, binary, portalloc.Network(t), writer)
+	proxy := startWaypoint(t, binary, portalloc.Network(t), writer)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := proxy.(proxyproc.Ender).End(ctx); err != nil {
+	if err := proxy.(proxyproc.Terminator).End(ctx); err != nil {
 		t.Errorf("after SIGTERM: %v", err)
 	}
 }
 
 // fill writes until there is no room, in a pipe that is as large as the waypoint may make it.
-func fill(t *testing.T, pipe *os.File) {
+func fillPipe(t *testing.T, pipe *os.File) {
 	t.Helper()
 	c, err := pipe.SyscallConn()
 	testutil.NoError(t, err)

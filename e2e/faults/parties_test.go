@@ -11,125 +11,125 @@ import (
 )
 
 // try makes trouble of one kind in one place, sends a client and tells what that got. When it returns the trouble is over, and everything works again.
-type try func(t *testing.T, s *surroundings, fault string) outcome
+type scenario func(t *testing.T, s *testEnv, fault string) outcome
 
 // party is somebody whom the waypoint waits for.
 type party struct {
-	options
-	places map[string]try
+	envOptions
+	scenarios map[string]scenario
 	// inTurn tells that trouble in one place would disturb the others.
-	inTurn bool
+	sequential bool
 }
 
 // parties are those of cells.md.
 var parties = map[string]party{
-	"endpoint": {options: options{pods: []string{"pod", "asked", "limited", "long", "session"}}, places: map[string]try{
-		"connection":    at("pod", "pod", "/", connecting),
-		"response":      inTime,
-		"response body": at("long", "long", "/long", within),
-		"TCP session":   session,
+	"endpoint": {envOptions: envOptions{pods: []string{"pod", "asked", "limited", "long", "session"}}, scenarios: map[string]scenario{
+		"connection":    podFaultScenario("pod", "pod", "/", onConnect),
+		"response":      runResponseScenario,
+		"response body": podFaultScenario("long", "long", "/long", midBody),
+		"TCP session":   runTCPSessionScenario,
 	}},
-	"endpoint outside of the mesh": {options: options{pods: []string{"bare", "asked-bare", "long-bare"}}, places: map[string]try{
-		"connection":    at("bare", "bare", "/", connecting),
-		"response":      at("asked-bare", "asked-bare", "/", answering),
-		"response body": at("long-bare", "long-bare", "/long", within),
+	"endpoint outside of the mesh": {envOptions: envOptions{pods: []string{"bare", "asked-bare", "long-bare"}}, scenarios: map[string]scenario{
+		"connection":    podFaultScenario("bare", "bare", "/", onConnect),
+		"response":      podFaultScenario("asked-bare", "asked-bare", "/", onNextData),
+		"response body": podFaultScenario("long-bare", "long-bare", "/long", midBody),
 	}},
-	"authorization service": {options: options{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}}, places: map[string]try{
-		"check over gRPC": at("authz-grpc", "asks-grpc", "/", answering),
-		"check over HTTP": at("authz-http", "asks-http", "/", answering),
+	"authorization service": {envOptions: envOptions{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}}, scenarios: map[string]scenario{
+		"check over gRPC": podFaultScenario("authz-grpc", "asks-grpc", "/", onNextData),
+		"check over HTTP": podFaultScenario("authz-http", "asks-http", "/", onNextData),
 	}},
-	"collector": {options: options{pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"}}, places: map[string]try{
-		"spans, to Zipkin": reports("zipkin", "traced-zipkin"),
-		"spans, over OTLP": reports("otlp", "traced-otlp"),
-		"access logs":      reports("log-service", "logged"),
+	"collector": {envOptions: envOptions{pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"}}, scenarios: map[string]scenario{
+		"spans, to Zipkin": collectorScenario("zipkin", "traced-zipkin"),
+		"spans, over OTLP": collectorScenario("otlp", "traced-otlp"),
+		"access logs":      collectorScenario("log-service", "logged"),
 	}},
 }
 
 // at makes trouble with one pod while a client asks a service. Who refuses does so when the waypoint connects.
-func at(pod, service, path string, when moment) try {
-	return func(t *testing.T, s *surroundings, fault string) outcome {
+func podFaultScenario(pod, service, path string, when faultTiming) scenario {
+	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
-		r := s.pods[pod]
-		if fault == refused {
-			testutil.NoError(t, r.begin(fault, connecting))
+		r := s.podRelays[pod]
+		if fault == faultRefused {
+			testutil.NoError(t, r.startFault(fault, onConnect))
 		} else {
-			testutil.NoError(t, r.begin(fault, when))
+			testutil.NoError(t, r.startFault(fault, when))
 		}
-		o := ask(s.clients, service, path, patience)
-		testutil.NoError(t, r.over())
-		testutil.NoError(t, works(s.clients, service))
+		o := sendRequest(s.clients, service, path, clientTimeout)
+		testutil.NoError(t, r.endFault())
+		testutil.NoError(t, waitForService(s.clients, service))
 		return o
 	}
 }
 
 // reports makes trouble with a collector while a service's requests are reported to it, a second after they were made.
-func reports(pod, service string) try {
-	return func(t *testing.T, s *surroundings, fault string) outcome {
+func collectorScenario(pod, service string) scenario {
+	return func(t *testing.T, s *testEnv, fault string) outcome {
 		t.Helper()
-		r := s.pods[pod]
-		if fault == refused {
-			testutil.NoError(t, r.begin(fault, connecting))
+		r := s.podRelays[pod]
+		if fault == faultRefused {
+			testutil.NoError(t, r.startFault(fault, onConnect))
 		} else {
-			testutil.NoError(t, r.begin(fault, answering))
+			testutil.NoError(t, r.startFault(fault, onNextData))
 		}
-		o := worst(s.clients, service, lasts)
-		testutil.NoError(t, r.over())
-		testutil.NoError(t, works(s.clients, service))
+		o := worstOutcome(s.clients, service, faultDuration)
+		testutil.NoError(t, r.endFault())
+		testutil.NoError(t, waitForService(s.clients, service))
 		return o
 	}
 }
 
 // inTime is about answers. Whoever is silent has a service whose route gives two seconds for an answer.
-func inTime(t *testing.T, s *surroundings, fault string) outcome {
+func runResponseScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
 	service := "asked"
-	if fault == silence {
+	if fault == faultSilence {
 		service = "limited"
 	}
-	return at(service, service, "/", answering)(t, s, fault)
+	return podFaultScenario(service, service, "/", onNextData)(t, s, fault)
 }
 
 // session makes trouble in a TCP session that is open, or, where nobody listens, in one that is to be opened.
-func session(t *testing.T, s *surroundings, fault string) outcome {
+func runTCPSessionScenario(t *testing.T, s *testEnv, fault string) outcome {
 	t.Helper()
-	r := s.pods["session"]
-	if fault == refused {
-		testutil.NoError(t, r.begin(fault, connecting))
+	r := s.podRelays["session"]
+	if fault == faultRefused {
+		testutil.NoError(t, r.startFault(fault, onConnect))
 	}
-	c, err := s.clients.Connect(t.Context(), vip("session"))
+	c, err := s.clients.Connect(t.Context(), serviceVIP("session"))
 	testutil.NoError(t, err)
-	if fault != refused {
-		if o := say(c, "hello"); o.gets != echoed {
-			t.Errorf("before the trouble a client gets %s", o.gets)
+	if fault != faultRefused {
+		if o := sendAndAwaitEcho(c, "hello"); o.result != resultEchoed {
+			t.Errorf("before the trouble a client gets %s", o.result)
 		}
-		testutil.NoError(t, r.begin(fault, answering))
+		testutil.NoError(t, r.startFault(fault, onNextData))
 	}
-	o := say(c, "is anybody there?")
+	o := sendAndAwaitEcho(c, "is anybody there?")
 	_ = c.Close() // whatever came of it
-	testutil.NoError(t, r.over())
-	testutil.NoError(t, s.carriesSessions())
+	testutil.NoError(t, r.endFault())
+	testutil.NoError(t, s.waitForTCPSession())
 	return o
 }
 
 // carriesSessions waits until a TCP session works.
-func (s *surroundings) carriesSessions() error {
-	var gets string
-	for began := time.Now(); time.Since(began) < soon; time.Sleep(50 * time.Millisecond) {
-		c, err := s.clients.Connect(s.t.Context(), vip("session"))
+func (s *testEnv) waitForTCPSession() error {
+	var result string
+	for began := time.Now(); time.Since(began) < recoveryTimeout; time.Sleep(50 * time.Millisecond) {
+		c, err := s.clients.Connect(s.t.Context(), serviceVIP("session"))
 		if err != nil {
 			return err
 		}
-		gets = say(c, "hello").gets
+		result = sendAndAwaitEcho(c, "hello").result
 		_ = c.Close() // whatever came of it
-		if gets == echoed {
+		if result == resultEchoed {
 			return nil
 		}
 	}
-	return errors.New("when all is well again, a session gets " + gets)
+	return errors.New("when all is well again, a session gets " + result)
 }
 
 // say writes something into a session and waits for the echo.
-func say(c net.Conn, text string) outcome {
+func sendAndAwaitEcho(c net.Conn, text string) outcome {
 	began, got := time.Now(), make(chan string, 1)
 	go func() {
 		_, err := io.WriteString(c, text)
@@ -137,15 +137,15 @@ func say(c net.Conn, text string) outcome {
 			_, err = io.ReadFull(c, make([]byte, len(text)))
 		}
 		if err == nil {
-			got <- echoed
+			got <- resultEchoed
 		} else {
-			got <- closed
+			got <- resultClosed
 		}
 	}()
 	select {
-	case gets := <-got:
-		return outcome{gets, time.Since(began)}
-	case <-time.After(patience):
-		return outcome{nothing, time.Since(began)}
+	case result := <-got:
+		return outcome{result, time.Since(began)}
+	case <-time.After(clientTimeout):
+		return outcome{resultNothing, time.Since(began)}
 	}
 }

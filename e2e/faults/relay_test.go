@@ -16,78 +16,78 @@ import (
 
 // What can happen where the waypoint waits for somebody.
 const (
-	refused = "refused" // nobody listens
-	reset   = "reset"   // the connection is reset
-	end     = "end"     // it is closed in order
-	silence = "silence" // it stays, and nothing comes
-	slow    = "slow"    // everything comes, in small pieces with pauses
-	garbage = "garbage" // something else comes than is waited for
+	faultRefused = "refused" // nobody listens
+	faultReset   = "reset"   // the connection is reset
+	faultClose   = "end"     // it is closed in order
+	faultSilence = "silence" // it stays, and nothing comes
+	faultSlow    = "slow"    // everything comes, in small pieces with pauses
+	faultGarbage = "garbage" // something else comes than is waited for
 )
 
-var faults = []string{refused, reset, end, silence, slow, garbage}
+var allFaults = []string{faultRefused, faultReset, faultClose, faultSilence, faultSlow, faultGarbage}
 
 // moment is when a fault strikes a connection.
-type moment int
+type faultTiming int
 
 const (
-	connecting moment = iota // as soon as it is there; those that were there before are closed
-	answering                // with the next bytes for the waypoint
-	within                   // when some kilobytes have passed
+	onConnect  faultTiming = iota // as soon as it is there; those that were there before are closed
+	onNextData                    // with the next bytes for the waypoint
+	midBody                       // when some kilobytes have passed
 )
 
 // amid is how many bytes pass before a fault within an answer.
-const amid = 8 << 10
+const midBodyOffset = 8 << 10
 
 // relay stands where somebody is whom the waypoint speaks to, and leads each connection to them. Until there is trouble, neither side notices it.
-type relay struct {
+type faultRelay struct {
 	addr string                   // where it listens
-	to   func() (net.Conn, error) // who is behind it
+	dial func() (net.Conn, error) // who is behind it
 	// client tells that the waypoint is behind it, not before it: the fault strikes what a client says.
-	client bool
+	frontsWaypoint bool
 
-	mu      sync.Mutex
-	listen  io.Closer // a listener, or a deaf one; nil: nobody listens
-	trouble *trouble
-	links   map[*link]bool
-	wg      sync.WaitGroup
+	mu       sync.Mutex
+	listener io.Closer // a listener, or a deaf one; nil: nobody listens
+	fault    *activeFault
+	conns    map[*relayedConn]bool
+	wg       sync.WaitGroup
 }
 
-type trouble struct {
-	fault string
-	at    moment
-	over  chan struct{}
+type activeFault struct {
+	kind   string
+	timing faultTiming
+	ended  chan struct{}
 }
 
 // link is a connection through a relay.
-type link struct {
-	waypoint, other net.Conn
-	stranded        atomic.Bool
+type relayedConn struct {
+	waypoint, peer net.Conn
+	blackholed     atomic.Bool
 }
 
-func (l *link) close() {
+func (l *relayedConn) close() {
 	_ = l.waypoint.Close() // either side may have gone
-	if l.other != nil {
-		_ = l.other.Close() // likewise
+	if l.peer != nil {
+		_ = l.peer.Close() // likewise
 	}
 }
 
-func newRelay(addr string, to func() (net.Conn, error)) (*relay, error) {
-	r := &relay{addr: addr, to: to, links: map[*link]bool{}}
+func newRelay(addr string, to func() (net.Conn, error)) (*faultRelay, error) {
+	r := &faultRelay{addr: addr, dial: to, conns: map[*relayedConn]bool{}}
 	return r, r.open()
 }
 
 // toAddress is for relays whose other side listens.
-func toAddress(address string) func() (net.Conn, error) {
+func tcpDialer(address string) func() (net.Conn, error) {
 	return func() (net.Conn, error) { return net.DialTimeout("tcp", address, 5*time.Second) }
 }
 
-func (r *relay) open() error {
+func (r *faultRelay) open() error {
 	l, err := net.Listen("tcp", r.addr)
 	if err != nil {
 		return err
 	}
 	r.mu.Lock()
-	r.listen, r.addr = l, l.Addr().String()
+	r.listener, r.addr = l, l.Addr().String()
 	r.mu.Unlock()
 	r.wg.Go(func() {
 		for {
@@ -101,13 +101,13 @@ func (r *relay) open() error {
 	return nil
 }
 
-func (r *relay) close() {
+func (r *faultRelay) close() {
 	r.mu.Lock()
-	if r.listen != nil {
-		_ = r.listen.Close() // nothing hangs on it
+	if r.listener != nil {
+		_ = r.listener.Close() // nothing hangs on it
 	}
-	r.listen = nil
-	for l := range r.links {
+	r.listener = nil
+	for l := range r.conns {
 		l.close()
 	}
 	r.mu.Unlock()
@@ -115,102 +115,102 @@ func (r *relay) close() {
 }
 
 // begin makes trouble of a kind, from now on until over is called.
-func (r *relay) begin(fault string, at moment) error {
+func (r *faultRelay) startFault(fault string, at faultTiming) error {
 	r.mu.Lock()
-	r.trouble = &trouble{fault, at, make(chan struct{})}
+	r.fault = &activeFault{fault, at, make(chan struct{})}
 	r.mu.Unlock()
-	if at != connecting {
+	if at != onConnect {
 		return nil
 	}
-	if fault != refused && (fault != silence || r.client) {
-		r.drop()
+	if fault != faultRefused && (fault != faultSilence || r.frontsWaypoint) {
+		r.closeConns()
 		return nil
 	}
 	r.close()
-	if fault == refused {
+	if fault == faultRefused {
 		return nil
 	}
-	deaf, err := listenDeaf(r.addr)
+	deaf, err := listenWithFullBacklog(r.addr)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.listen = deaf
+	r.listener = deaf
 	return err
 }
 
 // strand makes the connections that there are silent for good, as if the host behind them had gone. New ones are led to another.
-func (r *relay) strand() {
+func (r *faultRelay) blackholeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l := range r.links {
-		l.stranded.Store(true)
+	for l := range r.conns {
+		l.blackholed.Store(true)
 	}
 }
 
-func (r *relay) drop() {
+func (r *faultRelay) closeConns() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for l := range r.links {
+	for l := range r.conns {
 		l.close()
 	}
 }
 
 // over ends the trouble. Connections that it has struck are gone.
-func (r *relay) over() error {
+func (r *faultRelay) endFault() error {
 	r.mu.Lock()
-	t := r.trouble
-	r.trouble = nil
-	again := t != nil && t.at == connecting && (t.fault == refused || t.fault == silence && !r.client)
+	t := r.fault
+	r.fault = nil
+	reopen := t != nil && t.timing == onConnect && (t.kind == faultRefused || t.kind == faultSilence && !r.frontsWaypoint)
 	r.mu.Unlock()
 	if t != nil {
-		close(t.over)
+		close(t.ended)
 	}
-	if !again {
+	if !reopen {
 		return nil
 	}
 	r.close()
 	return r.open()
 }
 
-func (r *relay) now() *trouble {
+func (r *faultRelay) currentFault() *activeFault {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.trouble
+	return r.fault
 }
 
 // serve carries one connection.
-func (r *relay) serve(accepted net.Conn) {
-	l := &link{waypoint: accepted}
+func (r *faultRelay) serve(accepted net.Conn) {
+	l := &relayedConn{waypoint: accepted}
 	defer l.close()
-	dialed, err := r.to()
+	dialed, err := r.dial()
 	if err != nil {
 		return // whoever is there has gone, too
 	}
-	if l.other = dialed; r.client {
-		l.waypoint, l.other = dialed, accepted
+	if l.peer = dialed; r.frontsWaypoint {
+		l.waypoint, l.peer = dialed, accepted
 	}
 	r.mu.Lock()
-	r.links[l] = true
+	r.conns[l] = true
 	r.mu.Unlock()
 	defer func() {
 		r.mu.Lock()
-		delete(r.links, l)
+		delete(r.conns, l)
 		r.mu.Unlock()
 	}()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		pass(l.other, l.waypoint)
+		copyAndClose(l.peer, l.waypoint)
 	}()
-	if t := r.now(); t != nil && t.at == connecting && t.fault != slow {
-		t.strike(l.waypoint)
+	if t := r.currentFault(); t != nil && t.timing == onConnect && t.kind != faultSlow {
+		t.apply(l.waypoint)
 	} else {
-		r.carry(l)
+		r.copyToWaypoint(l)
 	}
 	<-done
 }
 
 // pass copies one way, with the end.
-func pass(to, from net.Conn) {
+func copyAndClose(to, from net.Conn) {
 	if _, err := io.Copy(to, from); errors.Is(err, unix.ECONNRESET) {
 		_ = to.(*net.TCPConn).SetLinger(0) // so that it is a reset on the other side, too
 		_ = to.Close()
@@ -220,26 +220,26 @@ func pass(to, from net.Conn) {
 }
 
 // carry copies what the other side says to the waypoint, until trouble strikes.
-func (r *relay) carry(l *link) {
-	var seen *trouble
+func (r *faultRelay) copyToWaypoint(l *relayedConn) {
+	var seen *activeFault
 	passed, b := 0, make([]byte, 16<<10)
 	for {
-		n, err := l.other.Read(b)
-		if t := r.now(); t != seen {
+		n, err := l.peer.Read(b)
+		if t := r.currentFault(); t != seen {
 			seen, passed = t, 0
 		}
 		passed += n
 		switch t := seen; {
-		case n == 0, l.stranded.Load():
-		case t != nil && t.fault == slow:
-			err = errors.Join(err, trickle(l.waypoint, b[:n]))
-		case t != nil && (t.at == answering || t.at == within && passed > amid):
+		case n == 0, l.blackholed.Load():
+		case t != nil && t.kind == faultSlow:
+			err = errors.Join(err, writeSlowly(l.waypoint, b[:n]))
+		case t != nil && (t.timing == onNextData || t.timing == midBody && passed > midBodyOffset):
 			before := 0
-			if t.at == within {
-				before = max(n-(passed-amid), 0)
+			if t.timing == midBody {
+				before = max(n-(passed-midBodyOffset), 0)
 			}
 			_, _ = l.waypoint.Write(b[:before]) // if it has gone, nothing can strike it
-			t.strike(l.waypoint)
+			t.apply(l.waypoint)
 			return
 		default:
 			_, failed := l.waypoint.Write(b[:n])
@@ -253,7 +253,7 @@ func (r *relay) carry(l *link) {
 }
 
 // trickle writes slowly: a kilobyte every 20 ms.
-func trickle(c net.Conn, b []byte) error {
+func writeSlowly(c net.Conn, b []byte) error {
 	for len(b) > 0 {
 		n, err := c.Write(b[:min(len(b), 1<<10)])
 		if err != nil {
@@ -266,29 +266,29 @@ func trickle(c net.Conn, b []byte) error {
 }
 
 // strike is what happens to a connection, instead of what was meant for the waypoint.
-func (t *trouble) strike(c net.Conn) {
-	switch t.fault {
-	case end:
+func (t *activeFault) apply(c net.Conn) {
+	switch t.kind {
+	case faultClose:
 		_ = c.(*net.TCPConn).CloseWrite() // it may have gone; so below
 		return
-	case garbage:
+	case faultGarbage:
 		// More than a record of TLS, or who is in the middle of one would wait for its rest.
 		_, _ = c.Write(bytes.Repeat([]byte{0x15, 0xff, '\n'}, 10<<10)) // whoever closes the connection does not want it all
 		fallthrough
-	case silence:
-		<-t.over
+	case faultSilence:
+		<-t.ended
 	}
 	_ = c.(*net.TCPConn).SetLinger(0)
 	_ = c.Close()
 }
 
 // deaf is a socket whose queue of new connections is full: the kernel does not answer who wants another one, as if the host had gone.
-type deaf struct {
+type fullBacklogListener struct {
 	fd      int
 	clients []net.Conn
 }
 
-func listenDeaf(addr string) (*deaf, error) {
+func listenWithFullBacklog(addr string) (*fullBacklogListener, error) {
 	at, err := net.ResolveTCPAddr("tcp4", addr)
 	if err != nil {
 		return nil, err
@@ -297,7 +297,7 @@ func listenDeaf(addr string) (*deaf, error) {
 	if err != nil {
 		return nil, err
 	}
-	d := &deaf{fd: fd}
+	d := &fullBacklogListener{fd: fd}
 	to := &unix.SockaddrInet4{Port: at.Port, Addr: [4]byte(at.IP.To4())}
 	if err := errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_REUSEADDR, 1), unix.Bind(fd, to), unix.Listen(fd, 0)); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -314,7 +314,7 @@ func listenDeaf(addr string) (*deaf, error) {
 	return nil, errors.Join(fmt.Errorf("%s goes on taking connections", addr), d.Close())
 }
 
-func (d *deaf) Close() error {
+func (d *fullBacklogListener) Close() error {
 	for _, c := range d.clients {
 		_ = c.Close() // nobody has spoken on it
 	}

@@ -17,11 +17,11 @@ import (
 )
 
 // takeHTTP and takeGRPC are collectors: they take whatever is reported.
-func takeHTTP(l net.Listener) error {
+func serveHTTPCollector(l net.Listener) error {
 	return serveHTTP(l, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusAccepted) })
 }
 
-func takeGRPC(l net.Listener) error {
+func serveGRPCCollector(l net.Listener) error {
 	return grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		method, _ := grpc.MethodFromServerStream(stream)
 		for {
@@ -36,11 +36,11 @@ func takeGRPC(l net.Listener) error {
 }
 
 // signer is the issuer of the tokens.
-var signer = sync.OnceValues(func() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) })
+var issuerKey = sync.OnceValues(func() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) })
 
 // keys serves the public half of its key.
-func keys(l net.Listener) error {
-	key, err := signer()
+func serveJWKS(l net.Listener) error {
+	key, err := issuerKey()
 	if err != nil {
 		return err
 	}
@@ -51,8 +51,8 @@ func keys(l net.Listener) error {
 }
 
 // token is one that is good for an hour.
-func token() (string, error) {
-	key, err := signer()
+func newJWT() (string, error) {
+	key, err := issuerKey()
 	if err != nil {
 		return "", err
 	}

@@ -13,7 +13,7 @@ import (
 
 // start runs a waypoint on network.3, with one service whose pod is network.2, and returns when it is ready. Its standard output goes to stdout, or
 // nil: to its log.
-func start(t *testing.T, binary, network string, stdout *os.File) proxyproc.Proxy {
+func startWaypoint(t *testing.T, binary, network string, stdout *os.File) proxyproc.Proxy {
 	t.Helper()
 	ca, err := testmesh.NewCA()
 	testutil.NoError(t, err)
@@ -23,7 +23,7 @@ func start(t *testing.T, binary, network string, stdout *os.File) proxyproc.Prox
 		Config: testmesh.Config{
 			Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"), Port: testmesh.HTTP,
 		},
-		Identity: id, RootPEM: ca.RootPEM, Client: netip.MustParseAddr(network + ".1"), Stdout: stdout, LogLevel: "debug",
+		Identity: id, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr(network + ".1"), Stdout: stdout, LogLevel: "debug",
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {

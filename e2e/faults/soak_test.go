@@ -22,19 +22,19 @@ import (
 )
 
 // cycle is how long clients are busy before they leave and the waypoint is looked at.
-const cycle = 3 * time.Second
+const loadCycleDuration = 3 * time.Second
 
 // TestSoak lives through weeks in minutes: certificates last for seconds and connections too, a push comes each second, pods fail, and clients come and
 // go. What the waypoint holds whenever nobody is there must not grow. It takes a minute, or as long as GOWAYPOINT_SOAK says ("1h").
 func TestSoak(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("GOWAYPOINT_SOAK"), "1m"))
 	testutil.NoError(t, err)
-	machine.watch(t)
-	o := shortLived
+	machineLoad.start(t)
+	o := shortLivedCertOptions
 	o.pods = []string{"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp"}
 	o.env = append(slices.Clone(o.env), "GOWAYPOINT_MAX_CONNECTION_AGE=4s")
-	s := surround(t, o)
-	testutil.NoError(t, s.learned())
+	s := startEnv(t, o)
+	testutil.NoError(t, s.warmUp())
 
 	pushing := make(chan struct{})
 	stop := make(chan struct{})
@@ -47,19 +47,19 @@ func TestSoak(t *testing.T) {
 				return
 			case <-time.After(time.Second):
 			}
-			if _, err := s.control.Push(s.changed(t, pushes)); err != nil {
+			if _, err := s.control.Push(s.pushResources(t, pushes)); err != nil {
 				t.Error(err)
 				return
 			}
 		}
 	}()
 
-	var samples []holdings
+	var samples []resourceUsage
 	requests := 0
 	for began, i := time.Now(), 0; time.Since(began) < length; i++ {
-		requests += s.busy(t, faults[i%len(faults)])
+		requests += s.runLoadCycle(t, allFaults[i%len(allFaults)])
 		time.Sleep(2 * time.Second) // goroutines of idle tunnels end after a second or two
-		h, err := s.holds()
+		h, err := s.measureUsage()
 		testutil.NoError(t, err)
 		samples = append(samples, h)
 		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines, h.descriptors, h.memory>>10)
@@ -68,53 +68,53 @@ func TestSoak(t *testing.T) {
 	<-pushing
 	t.Logf("%d requests, %d pushes", requests, pushes)
 	samples = samples[len(samples)/3:] // in the beginning it learns what it keeps
-	for _, what := range []struct {
-		name  string
-		may   float64 // grow, in all
-		value func(holdings) float64
+	for _, metric := range []struct {
+		name      string
+		maxGrowth float64 // grow, in all
+		value     func(resourceUsage) float64
 	}{
-		{"goroutines", 8, func(h holdings) float64 { return float64(h.goroutines) }},
-		{"descriptors", 4, func(h holdings) float64 { return float64(h.descriptors) }},
-		{"bytes in use", 2 * mayGrow, func(h holdings) float64 { return float64(h.memory) }},
+		{"goroutines", 8, func(h resourceUsage) float64 { return float64(h.goroutines) }},
+		{"descriptors", 4, func(h resourceUsage) float64 { return float64(h.descriptors) }},
+		{"bytes in use", 2 * maxMemoryGrowth, func(h resourceUsage) float64 { return float64(h.memory) }},
 	} {
-		if n := growth(samples, what.value); n > what.may {
-			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, what.name, what.may)
+		if n := estimateGrowth(samples, metric.value); n > metric.maxGrowth {
+			t.Errorf("%.0f more %s than in the beginning; %.0f may be", n, metric.name, metric.maxGrowth)
 		}
 	}
 }
 
 // busy has clients ask for everything while a pod is in trouble, and returns how many requests they made. Then they have gone.
-func (s *surroundings) busy(t *testing.T, fault string) int {
+func (s *testEnv) runLoadCycle(t *testing.T, fault string) int {
 	t.Helper()
-	when := answering
-	if fault == refused {
-		when = connecting
+	when := onNextData
+	if fault == faultRefused {
+		when = onConnect
 	}
-	testutil.NoError(t, s.pods["bare"].begin(fault, when))
+	testutil.NoError(t, s.podRelays["bare"].startFault(fault, when))
 	var clients sync.WaitGroup
 	var mu sync.Mutex
 	requests := 0
 	for i := range 8 {
 		clients.Go(func() {
-			c := s.client(fmt.Sprint("client-", i), s.address)
+			c := s.newClient(fmt.Sprint("client-", i), s.address)
 			defer c.Close()
-			for began := time.Now(); time.Since(began) < cycle; {
+			for began := time.Now(); time.Since(began) < loadCycleDuration; {
 				for _, service := range []string{"neighbour", "limited", "long", "asks-grpc", "traced-otlp", "pod", "bare"} {
 					path := "/"
 					if service == "long" {
 						path = "/long"
 					}
-					o := ask(c, service, path, time.Second)
+					o := sendRequest(c, service, path, time.Second)
 					mu.Lock()
 					requests++
 					mu.Unlock()
-					if o.gets != "200" && o.gets != whole && service != "pod" && service != "bare" {
-						t.Errorf("a client of %s gets %s after %s", service, o.gets, o.after)
+					if o.result != "200" && o.result != resultComplete && service != "pod" && service != "bare" {
+						t.Errorf("a client of %s gets %s after %s", service, o.result, o.elapsed)
 					}
 				}
-				if tunnel, err := c.Connect(context.Background(), vip("session")); err == nil {
-					if o := say(tunnel, "hello"); o.gets != echoed {
-						t.Errorf("a session gets %s", o.gets)
+				if tunnel, err := c.Connect(context.Background(), serviceVIP("session")); err == nil {
+					if o := sendAndAwaitEcho(tunnel, "hello"); o.result != resultEchoed {
+						t.Errorf("a session gets %s", o.result)
 					}
 					_ = tunnel.Close() // it was heard
 				}
@@ -122,14 +122,14 @@ func (s *surroundings) busy(t *testing.T, fault string) int {
 		})
 	}
 	clients.Wait()
-	testutil.NoError(t, s.pods["bare"].over())
+	testutil.NoError(t, s.podRelays["bare"].endFault())
 	return requests
 }
 
 // changed is the n-th push: each listener and cluster is new in something, and a service loses its pod or gets it back.
-func (s *surroundings) changed(t *testing.T, n int) []*discoveryv3.Resource {
+func (s *testEnv) pushResources(t *testing.T, n int) []*discoveryv3.Resource {
 	t.Helper()
-	without, with := s.endpoints("pod")
+	without, with := s.endpointResources("pod")
 	out := []*discoveryv3.Resource{with}
 	if n%2 == 0 {
 		out[0] = without
@@ -148,7 +148,7 @@ func (s *surroundings) changed(t *testing.T, n int) []*discoveryv3.Resource {
 
 // growth is how much a value has risen from the first sample to the last, by the median of the slopes between any two: single values that are high
 // because something was under way do not count.
-func growth(samples []holdings, value func(holdings) float64) float64 {
+func estimateGrowth(samples []resourceUsage, value func(resourceUsage) float64) float64 {
 	var slopes []float64
 	for i := range samples {
 		for j := range i {

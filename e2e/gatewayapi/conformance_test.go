@@ -33,15 +33,15 @@ import (
 )
 
 var (
-	proxy   = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
-	reports = flag.String("reports", "", "the folder that gets the suite's report, and a list of the tests; empty: none")
-	release = flag.String("release", "0.1.0", "the version of our waypoint, for the report")
-	one     = flag.String("test", "", "the short name of one test of the suite, instead of all")
+	proxyName      = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
+	reportDir      = flag.String("reports", "", "the folder that gets the suite's report, and a list of the tests; empty: none")
+	releaseVersion = flag.String("release", "0.1.0", "the version of our waypoint, for the report")
+	singleTest     = flag.String("test", "", "the short name of one test of the suite, instead of all")
 )
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	withEnvoy := *proxy == "envoy"
+	withEnvoy := *proxyName == "envoy"
 	if os.Geteuid() == 0 { // else the lab says that it needs root
 		if err := images.Download(context.Background(), withEnvoy); err != nil {
 			fmt.Fprintln(os.Stderr, err)
@@ -52,56 +52,56 @@ func TestMain(m *testing.M) {
 }
 
 // waypoint is the name that Istio's own run of the suite gives it.
-const waypoint = "namespace"
+const waypointName = "namespace"
 
 // TestConformance takes the steps of TestGatewayConformance in Istio's tests/integration/ambient, for the mesh profiles.
 func TestConformance(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
-	stand, err := pods(ctx)
+	substitutes, err := substituteImages(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
 	image := lab.WaypointImage
-	if *proxy == "envoy" {
-		image = images.EnvoyProxy
-		if stand[image], err = images.Envoy(ctx); err != nil {
+	if *proxyName == "envoy" {
+		image = images.EnvoyImageName
+		if substitutes[image], err = images.Envoy(ctx); err != nil {
 			t.Fatal(err)
 		}
 	}
-	l, err := lab.StartWith(ctx, lab.Options{Images: stand, Captured: true}, t.Logf)
+	l, err := lab.StartWith(ctx, lab.Options{Images: substitutes, CaptureTraffic: true}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	if err := l.Apply(ctx, backends(t)); err != nil {
+	if err := l.Apply(ctx, backendManifests(t)); err != nil {
 		t.Fatal(err)
 	}
-	s, err := suite.NewConformanceTestSuite(options(t, l))
+	s, err := suite.NewConformanceTestSuite(conformanceOptions(t, l))
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests, outcomes := recorded()
+	tests, outcomes := selectAndRecordTests()
 	s.Setup(t, tests)
-	install(ctx, t, l, image)
+	installWaypoint(ctx, t, l, image)
 	if err := s.Run(t, tests); err != nil {
 		t.Fatal(err)
 	}
-	passed(ctx, t, l)
+	checkTrafficUsedWaypoint(ctx, t, l)
 	if t.Failed() {
-		explain(ctx, t, l)
+		logDiagnostics(ctx, t, l)
 	}
-	if *reports == "" {
+	if *reportDir == "" {
 		return
 	}
 	result, err := s.Report()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, content := range map[string]any{*proxy: result, *proxy + "-tests": outcomes} {
+	for name, content := range map[string]any{*proxyName: result, *proxyName + "-tests": outcomes} {
 		text, err := yaml.Marshal(content)
 		if err == nil {
-			err = os.WriteFile(filepath.Join(*reports, name+".yaml"), text, 0o644) //nolint:gosec // for everybody
+			err = os.WriteFile(filepath.Join(*reportDir, name+".yaml"), text, 0o644) //nolint:gosec // for everybody
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -111,10 +111,10 @@ func TestConformance(t *testing.T) {
 
 // recorded returns the tests for the features that are supported, and what becomes of each: the suite's report leaves out those that need a feature of
 // another profile.
-func recorded() (tests []suite.ConformanceTest, outcomes map[string]string) {
+func selectAndRecordTests() (tests []suite.ConformanceTest, outcomes map[string]string) {
 	outcomes = map[string]string{}
 	for _, test := range meshtests.MeshConformanceTests {
-		if !sets.New(supported()...).HasAll(test.Features...) || *one != "" && *one != test.ShortName {
+		if !sets.New(supportedFeatures()...).HasAll(test.Features...) || *singleTest != "" && *singleTest != test.ShortName {
 			continue
 		}
 		outcomes[test.ShortName] = "fails" // until it has succeeded
@@ -133,7 +133,7 @@ func recorded() (tests []suite.ConformanceTest, outcomes map[string]string) {
 }
 
 // options are those of Istio's run, but for the profiles of gateways, which are not a waypoint's.
-func options(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
+func conformanceOptions(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	log.SetLogger(logr.Discard()) // the tests say what matters
 	known := runtime.NewScheme()
 	for _, add := range []func(*runtime.Scheme) error{scheme.AddToScheme, gatewayv1.Install, apiextensionsv1.AddToScheme} {
@@ -141,7 +141,7 @@ func options(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 			t.Fatal(err)
 		}
 	}
-	config := l.Config()
+	config := l.RESTConfig()
 	with := kube.Options{Scheme: known}
 	c, err := kube.New(config, with)
 	if err != nil {
@@ -151,21 +151,21 @@ func options(t *testing.T, l *lab.Lab) suite.ConformanceOptions {
 	if err != nil {
 		t.Fatal(err)
 	}
-	version := *release
-	if *proxy == "envoy" {
+	version := *releaseVersion
+	if *proxyName == "envoy" {
 		version = envoy.Version
 	}
 	return suite.ConformanceOptions{
 		ConfigurableOptions: suite.ConfigurableOptions{
-			RunTest:              *one,
+			RunTest:              *singleTest,
 			CleanupTestResources: true, // a test must not meet the routes of others
-			SupportedFeatures:    supported(),
+			SupportedFeatures:    supportedFeatures(),
 			ConformanceProfiles: []suite.ConformanceProfileName{
 				suite.MeshHTTPConformanceProfileName, suite.MeshGRPCConformanceProfileName,
 			},
 			NamespaceLabels: map[string]string{"istio.io/dataplane-mode": "ambient"},
 			Implementation: confv1.Implementation{
-				Organization: "gowaypoint", Project: *proxy, URL: "https://github.com/gowaypoint/gowaypoint", Version: version,
+				Organization: "gowaypoint", Project: *proxyName, URL: "https://github.com/gowaypoint/gowaypoint", Version: version,
 				Contact: []string{"https://github.com/gowaypoint/gowaypoint/issues"},
 			},
 		},

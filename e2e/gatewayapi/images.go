@@ -13,27 +13,27 @@ import (
 )
 
 // image is a line of a manifest that names one of the suite's images.
-var image = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
+var suiteImagePattern = regexp.MustCompile(`image: (registry\.k8s\.io/gateway-api/(echo-advanced|echo-basic):\S+)`)
 
 // pods returns what stands for the images that the suite's manifests name, in whatever version.
-func pods(ctx context.Context) (map[string]runner.Image, error) {
+func substituteImages(ctx context.Context) (map[string]runner.Image, error) {
 	advanced, err := images.Echo(ctx)
 	if err != nil {
 		return nil, err
 	}
-	basic, err := images.Basic()
+	basic, err := images.EchoBasic()
 	if err != nil {
 		return nil, err
 	}
-	stand := map[string]runner.Image{"echo-advanced": advanced, "echo-basic": basic}
+	substitutes := map[string]runner.Image{"echo-advanced": advanced, "echo-basic": basic}
 	all := map[string]runner.Image{}
 	for _, file := range []string{"base/manifests.yaml", "mesh/manifests.yaml"} {
 		text, err := fs.ReadFile(conformance.Manifests, file)
 		if err != nil {
 			return nil, err
 		}
-		for _, found := range image.FindAllStringSubmatch(string(text), -1) {
-			all[found[1]] = stand[found[2]]
+		for _, found := range suiteImagePattern.FindAllStringSubmatch(string(text), -1) {
+			all[found[1]] = substitutes[found[2]]
 		}
 	}
 	if len(all) == 0 {

@@ -20,12 +20,12 @@ import (
 )
 
 // supported are the features that Istio claims for ambient mode, but for those of gateways: all that there are, without routes of consumers.
-func supported() []features.FeatureName {
+func supportedFeatures() []features.FeatureName {
 	return features.SetsToNamesSet(features.AllFeatures).Delete(features.SupportGateway, features.SupportMeshConsumerRoute).UnsortedList()
 }
 
 // backends are the pods of two more namespaces that the suite waits for, though only its manifests for gateways have them.
-func backends(t *testing.T) string {
+func backendManifests(t *testing.T) string {
 	text, err := fs.ReadFile(conformance.Manifests, "base/manifests.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -43,7 +43,7 @@ func backends(t *testing.T) string {
 }
 
 // install makes the waypoint of the suite's namespace as a user does, with a proxy of ours or others by the annotation, and waits until it is in use.
-func install(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
+func installWaypoint(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
 	for _, line := range []string{
 		"istioctl waypoint apply --namespace %[1]s --name %[2]s --for all",
 		"kubectl annotate --namespace %[1]s gateway %[2]s sidecar.istio.io/proxyImage=%[3]s",
@@ -52,18 +52,18 @@ func install(ctx context.Context, t *testing.T, l *lab.Lab, image string) {
 		"kubectl rollout status --namespace %[1]s deployment/%[2]s --timeout=90s",
 		"kubectl wait --namespace %[1]s service/echo --for=condition=istio.io/WaypointBound --timeout=30s",
 	} {
-		line = fmt.Sprintf(line, suite.MeshNamespace, waypoint, image)
+		line = fmt.Sprintf(line, suite.MeshNamespace, waypointName, image)
 		out, err := l.Shell(ctx, line)
 		t.Logf("%s\n%s", line, out)
 		if err != nil {
-			explain(ctx, t, l)
+			logDiagnostics(ctx, t, l)
 			t.Fatal(err)
 		}
 	}
 }
 
 // passed makes sure that requests came through the waypoint: most tests would succeed without one.
-func passed(ctx context.Context, t *testing.T, l *lab.Lab) {
+func checkTrafficUsedWaypoint(ctx context.Context, t *testing.T, l *lab.Lab) {
 	pods, err := l.WaitReady(ctx, suite.MeshNamespace, "app=echo", 2, time.Minute)
 	if err != nil {
 		t.Fatal(err)
@@ -76,13 +76,13 @@ func passed(ctx context.Context, t *testing.T, l *lab.Lab) {
 		}
 		all = append(all, peers...)
 	}
-	if want := lab.SPIFFE(suite.MeshNamespace, waypoint); !slices.Equal(slices.Compact(all), []string{want}) {
+	if want := lab.SPIFFE(suite.MeshNamespace, waypointName); !slices.Equal(slices.Compact(all), []string{want}) {
 		t.Errorf("the pods saw %q as their peers, want the waypoint alone", all)
 	}
 }
 
 // explain prints what the waypoint and istiod have to say.
-func explain(ctx context.Context, t *testing.T, l *lab.Lab) {
+func logDiagnostics(ctx context.Context, t *testing.T, l *lab.Lab) {
 	t.Logf("istiod:\n%s", l.IstiodLog())
 	pods, err := l.Kube.CoreV1().Pods(suite.MeshNamespace).List(ctx, metav1.ListOptions{})
 	if err != nil {

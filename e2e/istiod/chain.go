@@ -13,12 +13,12 @@ import (
 
 // difference describes how our chain differs from istiod's, "" if it does not. Filters are compared by name and, since the
 // order of a map's keys on the wire is no difference, as messages.
-func difference(istiod, ours []builder.Filter) (string, error) {
-	want, err := messages(istiod)
+func diffChains(istiod, ours []builder.Filter) (string, error) {
+	want, err := unpackFilters(istiod)
 	if err != nil {
 		return "", fmt.Errorf("istiod's: %w", err)
 	}
-	got, err := messages(ours)
+	got, err := unpackFilters(ours)
 	if err != nil {
 		return "", fmt.Errorf("ours: %w", err)
 	}
@@ -29,11 +29,11 @@ func difference(istiod, ours []builder.Filter) (string, error) {
 	if equal {
 		return "", nil
 	}
-	return fmt.Sprintf("- istiod: %s\n+ ours:   %s\n%s", list(istiod), list(ours), cmp.Diff(want, got, protocmp.Transform())), nil
+	return fmt.Sprintf("- istiod: %s\n+ ours:   %s\n%s", formatFilterNames(istiod), formatFilterNames(ours), cmp.Diff(want, got, protocmp.Transform())), nil
 }
 
 // messages unpacks the filters of a chain.
-func messages(filters []builder.Filter) ([]proto.Message, error) {
+func unpackFilters(filters []builder.Filter) ([]proto.Message, error) {
 	var out []proto.Message
 	for _, f := range filters {
 		var packed anypb.Any
@@ -49,7 +49,7 @@ func messages(filters []builder.Filter) ([]proto.Message, error) {
 	return out, nil
 }
 
-func list(filters []builder.Filter) string {
+func formatFilterNames(filters []builder.Filter) string {
 	var names []string
 	for _, f := range filters {
 		names = append(names, f.Name)

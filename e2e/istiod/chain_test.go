@@ -29,10 +29,10 @@ func rbacFilter(t *testing.T, name, key string, port uint32) builder.Filter {
 }
 
 // The comparison says nothing about equal chains, and something about everything in which chains can differ.
-func TestDifference(t *testing.T) {
+func TestDiffChains(t *testing.T) {
 	a, b := rbacFilter(t, "one", "key", 80), rbacFilter(t, "two", "key", 81)
 	for _, c := range []struct {
-		what         string
+		name         string
 		istiod, ours []builder.Filter
 		differ       bool
 	}{
@@ -46,12 +46,12 @@ func TestDifference(t *testing.T) {
 		{"another key", []builder.Filter{a}, []builder.Filter{rbacFilter(t, "one", "other", 80)}, true},
 		{"another value", []builder.Filter{a}, []builder.Filter{rbacFilter(t, "one", "key", 8080)}, true},
 	} {
-		diff, err := difference(c.istiod, c.ours)
+		diff, err := diffChains(c.istiod, c.ours)
 		if err != nil || (diff != "") != c.differ {
-			t.Errorf("%s: %v\n%s", c.what, err, diff)
+			t.Errorf("%s: %v\n%s", c.name, err, diff)
 		}
 	}
-	if _, err := difference([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}}, nil); err == nil {
+	if _, err := diffChains([]builder.Filter{{Name: "one", Config: slices.Concat(a.Config, []byte{0xff})}}, nil); err == nil {
 		t.Error("a filter that cannot be read is no error")
 	}
 }

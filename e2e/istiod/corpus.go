@@ -16,28 +16,28 @@ import (
 )
 
 // Entry is an object of the corpus: an AuthorizationPolicy or a RequestAuthentication.
-type Entry struct {
+type CorpusEntry struct {
 	// File is the file's name without extension: the theme.
-	File string
+	Topic string
 	// Text is the object in YAML.
-	Text string
+	YAML string
 
 	Kind, Namespace, Name string
 	Annotations           map[string]string
 	// Spec is nil if Err says why it cannot be read.
-	Spec proto.Message
-	Err  error
+	Spec    proto.Message
+	SpecErr error
 }
 
-func (e *Entry) String() string { return e.Namespace + "/" + e.Name }
+func (e *CorpusEntry) String() string { return e.Namespace + "/" + e.Name }
 
 // Corpus reads all files of a folder, in the order of their names.
-func Corpus(dir string) ([]*Entry, error) {
+func ReadCorpus(dir string) ([]*CorpusEntry, error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.yaml"))
 	if err != nil {
 		return nil, err
 	}
-	var out []*Entry
+	var out []*CorpusEntry
 	seen := map[string]string{}
 	for _, file := range files {
 		raw, err := os.ReadFile(file)
@@ -47,8 +47,8 @@ func Corpus(dir string) ([]*Entry, error) {
 		// What comes before the first separator is the file's comment.
 		_, documents, _ := strings.Cut(string(raw), "---\n")
 		for text := range strings.SplitSeq(documents, "\n---\n") {
-			e := &Entry{File: strings.TrimSuffix(filepath.Base(file), ".yaml"), Text: text}
-			if err := e.read(); err != nil {
+			e := &CorpusEntry{Topic: strings.TrimSuffix(filepath.Base(file), ".yaml"), YAML: text}
+			if err := e.parse(); err != nil {
 				return nil, fmt.Errorf("%s: %w\n%s", file, err, text)
 			}
 			if first, twice := seen[e.Kind+e.String()]; twice {
@@ -65,7 +65,7 @@ func Corpus(dir string) ([]*Entry, error) {
 }
 
 // read reads the object as a user of package istio would. What is wrong inside its spec is kept in Err.
-func (e *Entry) read() error {
+func (e *CorpusEntry) parse() error {
 	var object struct {
 		APIVersion, Kind string
 		Metadata         struct {
@@ -74,7 +74,7 @@ func (e *Entry) read() error {
 		}
 		Spec json.RawMessage
 	}
-	if err := yaml.UnmarshalStrict([]byte(e.Text), &object); err != nil {
+	if err := yaml.UnmarshalStrict([]byte(e.YAML), &object); err != nil {
 		return err
 	}
 	if object.APIVersion != "security.istio.io/v1" && object.APIVersion != "security.istio.io/v1beta1" {
@@ -92,18 +92,18 @@ func (e *Entry) read() error {
 		return errors.New(e.Kind)
 	}
 	if len(object.Spec) > 0 {
-		e.Err = protojson.Unmarshal(object.Spec, spec)
+		e.SpecErr = protojson.Unmarshal(object.Spec, spec)
 	}
-	if e.Err == nil {
+	if e.SpecErr == nil {
 		e.Spec = spec
 	}
 	return nil
 }
 
-func (e *Entry) policy() istio.Policy {
+func (e *CorpusEntry) asPolicy() istio.Policy {
 	return istio.Policy{Namespace: e.Namespace, Name: e.Name, Annotations: e.Annotations, Spec: e.Spec.(*securityv1beta1.AuthorizationPolicy)}
 }
 
-func (e *Entry) authentication() istio.RequestAuthentication {
+func (e *CorpusEntry) asRequestAuthentication() istio.RequestAuthentication {
 	return istio.RequestAuthentication{Namespace: e.Namespace, Name: e.Name, Spec: e.Spec.(*securityv1beta1.RequestAuthentication)}
 }

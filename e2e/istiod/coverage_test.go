@@ -12,17 +12,17 @@ import (
 
 // Every field of the two objects, and every value of their enums, is in an object of the corpus that istiod takes: a field
 // that is new in a later API fails here until the corpus has it.
-func TestCoversFields(t *testing.T) {
+func TestCorpusCoversFields(t *testing.T) {
 	set := map[string]bool{}
-	for _, e := range corpus(t) {
+	for _, e := range loadCorpus(t) {
 		if e.Spec != nil && !isInvalid(e) {
-			visit(e.Spec.ProtoReflect(), set)
+			collectSetFields(e.Spec.ProtoReflect(), set)
 		}
 	}
 	var missing []string
 	for _, m := range []proto.Message{&securityv1beta1.AuthorizationPolicy{}, &securityv1beta1.RequestAuthentication{}} {
 		all := map[string]bool{}
-		declared(m.ProtoReflect().Descriptor(), all)
+		collectDeclaredFields(m.ProtoReflect().Descriptor(), all)
 		for name := range all {
 			if !set[name] {
 				missing = append(missing, name)
@@ -36,14 +36,14 @@ func TestCoversFields(t *testing.T) {
 }
 
 // unset are fields that istiod's validation wants empty.
-var unset = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
+var mustBeEmptyFields = []string{"istio.type.v1beta1.PolicyTargetReference.namespace"}
 
 // declared lists the fields and enum values of a message and of those in it.
-func declared(m protoreflect.MessageDescriptor, into map[string]bool) {
+func collectDeclaredFields(m protoreflect.MessageDescriptor, into map[string]bool) {
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
 		name := string(f.FullName())
-		if into[name] || slices.Contains(unset, name) {
+		if into[name] || slices.Contains(mustBeEmptyFields, name) {
 			continue
 		}
 		into[name] = true
@@ -53,13 +53,13 @@ func declared(m protoreflect.MessageDescriptor, into map[string]bool) {
 			}
 		}
 		if f.Message() != nil && !f.IsMap() && f.Message().ParentFile().Package() != "google.protobuf" {
-			declared(f.Message(), into)
+			collectDeclaredFields(f.Message(), into)
 		}
 	}
 }
 
 // visit adds the fields that are set, and the values of enums, set or not.
-func visit(m protoreflect.Message, into map[string]bool) {
+func collectSetFields(m protoreflect.Message, into map[string]bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		if f := fields.Get(i); f.Enum() != nil {
@@ -74,19 +74,19 @@ func visit(m protoreflect.Message, into map[string]bool) {
 		case f.IsMap() || f.Message() == nil:
 		case f.IsList():
 			for i := range v.List().Len() {
-				visit(v.List().Get(i).Message(), into)
+				collectSetFields(v.List().Get(i).Message(), into)
 			}
 		default:
-			visit(v.Message(), into)
+			collectSetFields(v.Message(), into)
 		}
 		return true
 	})
 }
 
 // wildcards are the ways in which a value can be written.
-var wildcards = []string{"exact", "prefix", "suffix", "any", "inside"}
+var wildcardKinds = []string{"exact", "prefix", "suffix", "any", "inside"}
 
-func wildcard(v string) string {
+func wildcardKind(v string) string {
 	switch {
 	case v == "*":
 		return "any"
@@ -101,25 +101,25 @@ func wildcard(v string) string {
 }
 
 // Fields and conditions of which istiod does not take each way of writing.
-var fewerWildcards = map[string][]string{
+var restrictedWildcardKinds = map[string][]string{
 	"ports": {"exact"}, "ip_blocks": {"exact"}, "remote_ip_blocks": {"exact"}, "service_accounts": {"exact"},
 	"trust_domains": {"exact", "prefix", "suffix", "any"}, "source.trustDomain": {"exact", "prefix", "suffix", "any"},
 	"source.ip": {"exact"}, "remote.ip": {"exact"}, "destination.ip": {"exact"}, "destination.port": {"exact"}, "source.serviceAccount": {"exact"},
 }
 
 // keys are the attributes of conditions; those in brackets stand for all names.
-var keys = []string{
+var conditionKeys = []string{
 	"request.headers", "source.ip", "remote.ip", "source.namespace", "source.serviceAccount", "source.trustDomain", "source.principal",
 	"request.auth.principal", "request.auth.audiences", "request.auth.presenter", "request.auth.claims",
 	"destination.ip", "destination.port", "connection.sni", "experimental.envoy.filters",
 }
 
 // Every field and every attribute has each of its wildcards, as a value and as a notValue, one value alone and several.
-func TestCoversWildcards(t *testing.T) {
+func TestCorpusCoversWildcards(t *testing.T) {
 	seen := map[string]bool{}
 	values := func(name string, list []string) {
 		for _, v := range list {
-			seen[name+" "+wildcard(v)] = true
+			seen[name+" "+wildcardKind(v)] = true
 		}
 		if len(list) > 1 {
 			seen[name+" several"] = true
@@ -137,7 +137,7 @@ func TestCoversWildcards(t *testing.T) {
 			values(string(f.Name()), list)
 		}
 	}
-	for _, e := range corpus(t) {
+	for _, e := range loadCorpus(t) {
 		p, ok := e.Spec.(*securityv1beta1.AuthorizationPolicy)
 		if !ok || isInvalid(e) {
 			continue
@@ -156,7 +156,7 @@ func TestCoversWildcards(t *testing.T) {
 						key = prefix
 					}
 				}
-				if !slices.Contains(keys, key) {
+				if !slices.Contains(conditionKeys, key) {
 					t.Errorf("%s: %q is none of the keys of this test", e, key)
 				}
 				values(key, when.GetValues())
@@ -164,16 +164,16 @@ func TestCoversWildcards(t *testing.T) {
 			}
 		}
 	}
-	names := slices.Clone(keys)
-	for _, k := range keys {
+	names := slices.Clone(conditionKeys)
+	for _, k := range conditionKeys {
 		names = append(names, "not_"+k)
 	}
 	for f := range fields {
 		names = append(names, f)
 	}
 	for _, name := range names {
-		want := wildcards
-		if fewer, ok := fewerWildcards[strings.TrimPrefix(name, "not_")]; ok {
+		want := wildcardKinds
+		if fewer, ok := restrictedWildcardKinds[strings.TrimPrefix(name, "not_")]; ok {
 			want = fewer
 		}
 		for _, w := range append(slices.Clone(want), "several") {

@@ -13,24 +13,24 @@ import (
 var update = flag.Bool("update", false, "rewrite the generated part of the corpus and the expected refusals")
 
 // A form is a way to write values of a field; its name becomes part of the policy's.
-type form struct {
+type valueForm struct {
 	name   string
 	values []string
 }
 
 // one makes a form of one value each.
-func one(pairs ...string) []form {
-	var out []form
+func singleValueForms(pairs ...string) []valueForm {
+	var out []valueForm
 	for i := 0; i < len(pairs); i += 2 {
-		out = append(out, form{pairs[i], []string{pairs[i+1]}})
+		out = append(out, valueForm{pairs[i], []string{pairs[i+1]}})
 	}
 	return out
 }
 
 // The forms of what istiod treats as a string with wildcards at its ends.
-func text(word, other string) []form {
+func stringForms(word, other string) []valueForm {
 	mid := len(word) / 2
-	return append(one(
+	return append(singleValueForms(
 		"exact", word,
 		"prefix", word[:mid]+"*",
 		"suffix", "*"+word[mid:],
@@ -43,13 +43,13 @@ func text(word, other string) []form {
 		"suffix-regex-characters", "*"+word+".+(a|b)[c]$",
 		"prefix-regex-characters", word+".+(a|b)[c]*",
 	),
-		form{"several", []string{word, other}},
-		form{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
-		form{"repeated", []string{word, word}},
+		valueForm{"several", []string{word, other}},
+		valueForm{"several-kinds", []string{word[:mid] + "*", "*" + other[mid:], other, "*"}},
+		valueForm{"repeated", []string{word, word}},
 	)
 }
 
-var addresses = append(one(
+var addressForms = append(singleValueForms(
 	"v4", "10.1.2.3",
 	"v4-range", "10.0.0.0/8",
 	"v4-range-host-bits", "10.1.2.3/8",
@@ -63,16 +63,16 @@ var addresses = append(one(
 	"v6-long-spelling", "2001:0DB8:0:0:0:0:0:0001",
 	"v4-in-v6", "::ffff:10.1.2.3",
 ),
-	form{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
-	form{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
+	valueForm{"several", []string{"10.0.0.0/8", "192.168.1.1", "2001:db8::/32"}},
+	valueForm{"repeated", []string{"10.0.0.0/8", "10.0.0.0/8"}},
 )
 
-var ports = append(one("one", "80", "highest", "65535", "zero", "0", "leading-zero", "0080"),
-	form{"several", []string{"80", "8080", "9090"}},
-	form{"repeated", []string{"80", "80"}},
+var portForms = append(singleValueForms("one", "80", "highest", "65535", "zero", "0", "leading-zero", "0080"),
+	valueForm{"several", []string{"80", "8080", "9090"}},
+	valueForm{"repeated", []string{"80", "80"}},
 )
 
-var principals = append(one(
+var principalForms = append(singleValueForms(
 	"exact", "cluster.local/ns/default/sa/sleep",
 	"prefix", "cluster.local/ns/default/*",
 	"prefix-of-account", "cluster.local/ns/default/sa/sl*",
@@ -100,13 +100,13 @@ var principals = append(one(
 	"suffix-regex-characters", "*/sa/c.d+(e|f)[g]$\\d",
 	"empty-parts", "cluster.local//ns//sleep",
 ),
-	form{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
-	form{"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"}},
-	form{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
-	form{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
+	valueForm{"several", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/curl"}},
+	valueForm{"several-kinds", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/*", "*/sa/curl", "*"}},
+	valueForm{"repeated", []string{"cluster.local/ns/default/sa/sleep", "cluster.local/ns/default/sa/sleep"}},
+	valueForm{"aliases-twice", []string{"cluster.local/ns/default/sa/sleep", "old-td/ns/default/sa/sleep"}},
 )
 
-var requestPrincipals = append(one(
+var requestPrincipalForms = append(singleValueForms(
 	"exact", "issuer.example.com/subject",
 	"issuer-is-url", "https://accounts.example.com/subject",
 	"issuer-is-url-with-path", "https://accounts.example.com/realm/subject",
@@ -128,12 +128,12 @@ var requestPrincipals = append(one(
 	"upper-case", "Issuer.Example.COM/Subject",
 	"regex-characters", "https://a.b/c+(d|e)[f]$",
 ),
-	form{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
-	form{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
-	form{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
+	valueForm{"several", []string{"issuer.example.com/a", "issuer.example.com/b"}},
+	valueForm{"several-kinds", []string{"issuer.example.com/*", "*/b", "*", "issuer.example.com/c"}},
+	valueForm{"repeated", []string{"issuer.example.com/a", "issuer.example.com/a"}},
 )
 
-var namespaces = append(one(
+var namespaceForms = append(singleValueForms(
 	"exact", "default",
 	"prefix", "team-*",
 	"suffix", "*-prod",
@@ -146,23 +146,23 @@ var namespaces = append(one(
 	"regex-characters", "a|b+(c)[d]$",
 	"with-slash", "default/sa/sleep",
 ),
-	form{"several", []string{"default", "istio-system"}},
-	form{"several-kinds", []string{"default", "team-*", "*-prod"}},
-	form{"repeated", []string{"default", "default"}},
+	valueForm{"several", []string{"default", "istio-system"}},
+	valueForm{"several-kinds", []string{"default", "team-*", "*-prod"}},
+	valueForm{"repeated", []string{"default", "default"}},
 )
 
-var serviceAccounts = append(one(
+var serviceAccountForms = append(singleValueForms(
 	"own-namespace", "sleep",
 	"with-namespace", "other/sleep",
 	"with-dots", "other.ns/sleep.v1",
 	"regex-characters", "other/a+b(c|d)[e]$",
 	"upper-case", "Other/Sleep",
 ),
-	form{"several", []string{"sleep", "other/sleep", "other/curl"}},
-	form{"repeated", []string{"sleep", "sleep"}},
+	valueForm{"several", []string{"sleep", "other/sleep", "other/curl"}},
+	valueForm{"repeated", []string{"sleep", "sleep"}},
 )
 
-var trustDomains = append(one(
+var trustDomainForms = append(singleValueForms(
 	"exact", "cluster.local",
 	"alias", "old-td",
 	"wild-alias", "*-td",
@@ -174,12 +174,12 @@ var trustDomains = append(one(
 	"regex-characters", "a.b+(c|d)[e]$",
 	"suffix-regex-characters", "*.b+(c|d)[e]$",
 ),
-	form{"several", []string{"cluster.local", "elsewhere.example.com"}},
-	form{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
-	form{"repeated", []string{"cluster.local", "cluster.local"}},
+	valueForm{"several", []string{"cluster.local", "elsewhere.example.com"}},
+	valueForm{"several-kinds", []string{"cluster.local", "old-td", "east-*", "*-west"}},
+	valueForm{"repeated", []string{"cluster.local", "cluster.local"}},
 )
 
-var hosts = append(text("reviews.example.com", "ratings.example.com"), one(
+var hostForms = append(stringForms("reviews.example.com", "ratings.example.com"), singleValueForms(
 	"with-port", "reviews.example.com:8080",
 	"any-port", "reviews.example.com:*",
 	"any-subdomain", "*.example.com",
@@ -187,9 +187,9 @@ var hosts = append(text("reviews.example.com", "ratings.example.com"), one(
 	"v6", "[2001:db8::1]:80",
 )...)
 
-var methods = append(text("DELETE", "CUSTOM"), one("lower-case", "get")...)
+var methodForms = append(stringForms("DELETE", "CUSTOM"), singleValueForms("lower-case", "get")...)
 
-var paths = slices.Concat(text("/reviews/1", "/ratings/22"), one(
+var pathForms = slices.Concat(stringForms("/reviews/1", "/ratings/22"), singleValueForms(
 	"root", "/",
 	"everything-below", "/reviews/*",
 	"extension", "*.html",
@@ -211,60 +211,60 @@ var paths = slices.Concat(text("/reviews/1", "/ratings/22"), one(
 	"template-trailing-slash", "/reviews/{*}/",
 	"template-no-slash", "{*}",
 	"template-literal-characters", "/a-b._~%20!$&'()+,;:@=/{*}",
-), []form{
+), []valueForm{
 	{"several-templates", []string{"/reviews/{*}", "/ratings/{**}"}},
 	{"templates-and-others", []string{"/reviews/{*}", "/ratings/*", "*.html", "/exact"}},
 })
 
 // fields of from.source and to.operation, in files of their own.
-var fields = []struct {
+var ruleFields = []struct {
 	file, about, side, field string
-	forms                    []form
+	forms                    []valueForm
 }{
-	{"source-principals", "Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.", "from", "principals", principals},
-	{"source-request-principals", "Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from", "requestPrincipals", requestPrincipals},
-	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaces},
-	{"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.", "from", "serviceAccounts", serviceAccounts},
-	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomains},
-	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addresses},
-	{"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from", "remoteIpBlocks", addresses},
-	{"operation-hosts", "To which host, in any case.", "to", "hosts", hosts},
-	{"operation-ports", "To which port.", "to", "ports", ports},
-	{"operation-methods", "With which method.", "to", "methods", methods},
-	{"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths", paths},
+	{"source-principals", "Who asks, by identity, written without spiffe://. A trust domain that the mesh knows stands for all of its aliases.", "from", "principals", principalForms},
+	{"source-request-principals", "Who asks, by a token that was verified: issuer, slash, subject; the last slash divides.", "from", "requestPrincipals", requestPrincipalForms},
+	{"source-namespaces", "From which namespace, by identity.", "from", "namespaces", namespaceForms},
+	{"source-service-accounts", "Which service account, of the policy's own namespace if none is named. Since 1.25.", "from", "serviceAccounts", serviceAccountForms},
+	{"source-trust-domains", "From which trust domain. Not in 1.27.", "from", "trustDomains", trustDomainForms},
+	{"source-ip-blocks", "From which address, as the connection says.", "from", "ipBlocks", addressForms},
+	{"source-remote-ip-blocks", "From which address, as X-Forwarded-For or the PROXY protocol says.", "from", "remoteIpBlocks", addressForms},
+	{"operation-hosts", "To which host, in any case.", "to", "hosts", hostForms},
+	{"operation-ports", "To which port.", "to", "ports", portForms},
+	{"operation-methods", "With which method.", "to", "methods", methodForms},
+	{"operation-paths", "To which path, with wildcards at the ends or with templates.", "to", "paths", pathForms},
 }
 
 // conditions of when. Keys in one file share their forms.
-var conditions = []struct {
+var ruleConditions = []struct {
 	file, about string
 	keys        []string
-	forms       []form
+	forms       []valueForm
 }{
-	{"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"}, text("alice-smith", "bobby-jones")},
-	{"when-header-names", "Names of header fields in all spellings, pseudo-headers included.", []string{"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]", "request.headers[a.b_c~d]", "request.headers[Cookie]"}, one("exact", "one", "any", "*", "prefix", "o*")},
-	{"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.", []string{"source.ip", "remote.ip", "destination.ip"}, addresses},
-	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaces},
-	{"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"}, serviceAccounts},
-	{"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"}, trustDomains},
-	{"when-principal", "The source's identity.", []string{"source.principal"}, principals},
-	{"when-request-principal", "The identity in a token.", []string{"request.auth.principal"}, requestPrincipals},
-	{"when-token", "Audience and presenter of a token: a string or a list of them.", []string{"request.auth.audiences", "request.auth.presenter"}, text("bookinfo", "shopping")},
-	{"when-claims", "Claims of a token: a string or a list of them, at any depth.", []string{"request.auth.claims[groups]"}, text("editors", "readers")},
-	{"when-claim-names", "Names of claims.", []string{"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]", "request.auth.claims[https://example.com/claim]"}, append(one("exact", "one", "any", "*"), form{"several", []string{"one", "t*"}})},
-	{"when-port", "The destination's port.", []string{"destination.port"}, ports},
-	{"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"}, text("www.example.com", "web.example.org")},
-	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]"}, append(one(
+	{"when-headers", "Header fields. The value is compared in its own case.", []string{"request.headers[x-user]"}, stringForms("alice-smith", "bobby-jones")},
+	{"when-header-names", "Names of header fields in all spellings, pseudo-headers included.", []string{"request.headers[User-Agent]", "request.headers[:path]", "request.headers[:authority]", "request.headers[a.b_c~d]", "request.headers[Cookie]"}, singleValueForms("exact", "one", "any", "*", "prefix", "o*")},
+	{"when-addresses", "Addresses of the connection, of the client behind proxies, and of the destination.", []string{"source.ip", "remote.ip", "destination.ip"}, addressForms},
+	{"when-namespace", "The source's namespace.", []string{"source.namespace"}, namespaceForms},
+	{"when-service-account", "The source's service account. Since 1.25.", []string{"source.serviceAccount"}, serviceAccountForms},
+	{"when-trust-domain", "The source's trust domain. Not in 1.27.", []string{"source.trustDomain"}, trustDomainForms},
+	{"when-principal", "The source's identity.", []string{"source.principal"}, principalForms},
+	{"when-request-principal", "The identity in a token.", []string{"request.auth.principal"}, requestPrincipalForms},
+	{"when-token", "Audience and presenter of a token: a string or a list of them.", []string{"request.auth.audiences", "request.auth.presenter"}, stringForms("bookinfo", "shopping")},
+	{"when-claims", "Claims of a token: a string or a list of them, at any depth.", []string{"request.auth.claims[groups]"}, stringForms("editors", "readers")},
+	{"when-claim-names", "Names of claims.", []string{"request.auth.claims[a][b]", "request.auth.claims[a][b][c]", "request.auth.claims[a.b/c-d:e]", "request.auth.claims[https://example.com/claim]"}, append(singleValueForms("exact", "one", "any", "*"), valueForm{"several", []string{"one", "t*"}})},
+	{"when-port", "The destination's port.", []string{"destination.port"}, portForms},
+	{"when-sni", "The server name that the client asked for in TLS.", []string{"connection.sni"}, stringForms("www.example.com", "web.example.org")},
+	{"when-metadata", "What Envoy's filters wrote as metadata: a string, or in brackets a member of a list.", []string{"experimental.envoy.filters.network.mysql_proxy[db.table]", "experimental.envoy.filters.http.lua[key]"}, append(singleValueForms(
 		"exact", "update", "prefix", "up*", "suffix", "*date", "any", "*", "star-inside", "up*date",
 		"list", "[update]", "list-prefix", "[up*]", "list-suffix", "[*date]", "list-any", "[*]", "list-empty", "[]", "open-bracket", "[update", "list-of-list", "[[update]]",
-	), form{"several", []string{"update", "select"}}, form{"several-lists", []string{"[update]", "[select]"}}, form{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
+	), valueForm{"several", []string{"update", "select"}}, valueForm{"several-lists", []string{"[update]", "[select]"}}, valueForm{"several-kinds", []string{"update", "[select]", "in*", "*"}})},
 }
 
-const toReviews = `targetRefs: [{group: "", kind: Service, name: reviews}]`
+const reviewsTargetRefs = `targetRefs: [{group: "", kind: Service, name: reviews}]`
 
 // The actions and API versions take turns.
 var actions = []string{"ALLOW", "DENY", "AUDIT"}
 
-func (f form) yaml() string {
+func (f valueForm) toYAML() string {
 	var quoted []string
 	for _, v := range f.values {
 		quoted = append(quoted, fmt.Sprintf("%q", v)) // YAML's double-quoted strings read JSON's escapes and Go's of printable text
@@ -273,19 +273,19 @@ func (f form) yaml() string {
 }
 
 // signs are the ways in which a field says yes and no.
-var signs = []struct{ name, format string }{
+var negationVariants = []struct{ name, format string }{
 	{"", "%[1]s: %[3]s"},
 	{"-not", "%[2]s: %[3]s"},
 	{"-both", "%[1]s: %[3]s, %[2]s: %[3]s"},
 }
 
-func generate() map[string]string {
+func generateCorpus() map[string]string {
 	out := map[string]string{}
 	n := 0
 	add := func(b *strings.Builder, name, rule string) {
 		api := []string{"v1", "v1beta1"}[n%2]
 		fmt.Fprintf(b, "---\napiVersion: security.istio.io/%s\nkind: AuthorizationPolicy\nmetadata: {namespace: default, name: %s}\nspec:\n  %s\n  action: %s\n  rules: [%s]\n",
-			api, name, toReviews, actions[n%len(actions)], rule)
+			api, name, reviewsTargetRefs, actions[n%len(actions)], rule)
 		n++
 	}
 	begin := func(about string) *strings.Builder {
@@ -293,25 +293,25 @@ func generate() map[string]string {
 		fmt.Fprintf(b, "# %s\n# Written by TestGenerated: change its tables, not this file.\n", about)
 		return b
 	}
-	for _, f := range fields {
+	for _, f := range ruleFields {
 		b := begin(f.about)
 		not := "not" + strings.ToUpper(f.field[:1]) + f.field[1:]
 		inner := map[string]string{"from": "source", "to": "operation"}[f.side]
 		for i, form := range f.forms {
-			for s, sign := range signs {
+			for s, sign := range negationVariants {
 				if s == 2 && i%4 != 0 { // both at once does not depend on the form
 					continue
 				}
-				add(b, f.file+"-"+form.name+sign.name, fmt.Sprintf("{%s: [{%s: {%s}}]}", f.side, inner, fmt.Sprintf(sign.format, f.field, not, form.yaml())))
+				add(b, f.file+"-"+form.name+sign.name, fmt.Sprintf("{%s: [{%s: {%s}}]}", f.side, inner, fmt.Sprintf(sign.format, f.field, not, form.toYAML())))
 			}
 		}
 		out[f.file+".yaml"] = b.String()
 	}
-	for _, c := range conditions {
+	for _, c := range ruleConditions {
 		b := begin(c.about)
 		for k, key := range c.keys {
 			for i, form := range c.forms {
-				for s, sign := range signs {
+				for s, sign := range negationVariants {
 					if s == 2 && i%4 != 0 {
 						continue
 					}
@@ -319,7 +319,7 @@ func generate() map[string]string {
 					if len(c.keys) > 1 {
 						name = fmt.Sprintf("%s-%d", c.file, k)
 					}
-					add(b, name+"-"+form.name+sign.name, fmt.Sprintf("{when: [{key: %q, %s}]}", key, fmt.Sprintf(sign.format, "values", "notValues", form.yaml())))
+					add(b, name+"-"+form.name+sign.name, fmt.Sprintf("{when: [{key: %q, %s}]}", key, fmt.Sprintf(sign.format, "values", "notValues", form.toYAML())))
 				}
 			}
 		}
@@ -330,7 +330,7 @@ func generate() map[string]string {
 
 // What is generated is committed: people read it, and other tests take it as it is.
 func TestGenerated(t *testing.T) {
-	for name, want := range generate() {
+	for name, want := range generateCorpus() {
 		file := filepath.Join("testdata", "corpus", name)
 		if *update {
 			if err := os.WriteFile(file, []byte(want), 0o600); err != nil {

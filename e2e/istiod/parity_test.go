@@ -18,46 +18,46 @@ import (
 //
 // Where one side takes an object and the other does not, that is listed in testdata/differences.
 func TestParity(t *testing.T) {
-	entries := corpus(t)
-	for _, line := range Lines {
-		t.Run(line.Name, func(t *testing.T) {
+	entries := loadCorpus(t)
+	for _, release := range Releases {
+		t.Run(release.Name, func(t *testing.T) {
 			t.Parallel()
-			all := &questionnaire{corpus: entries, questions: alone(t, entries)}
-			raw := &questionnaire{corpus: entries, questions: notValid(t, entries), unvalidated: true}
-			mix := &questionnaire{corpus: entries, questions: together(t, entries, line, 3000)}
-			responses := answers(t, line, all.request(), raw.request(), mix.request())
-			listed := newDifferences(line)
-			t.Run("refused", func(t *testing.T) { refusals(t, line, all, responses[0], listed) })
-			t.Run("alone", func(t *testing.T) { compare(t, line, all, responses[0], listed) })
-			t.Run("not validated", func(t *testing.T) { compare(t, line, raw, responses[1], listed) })
-			t.Run("together", func(t *testing.T) { compare(t, line, mix, responses[2], nil) })
-			listed.check(t)
+			all := &caseBatch{corpus: entries, cases: singleObjectCases(t, entries)}
+			raw := &caseBatch{corpus: entries, cases: invalidObjectCases(t, entries), unvalidated: true}
+			mix := &caseBatch{corpus: entries, cases: combinedCases(t, entries, release, 3000)}
+			responses := istiodResponses(t, release, all.istiodRequest(), raw.istiodRequest(), mix.istiodRequest())
+			listed := newAcceptanceDiffs(release)
+			t.Run("refused", func(t *testing.T) { checkRejections(t, release, all, responses[0], listed) })
+			t.Run("alone", func(t *testing.T) { compareChains(t, release, all, responses[0], listed) })
+			t.Run("not validated", func(t *testing.T) { compareChains(t, release, raw, responses[1], listed) })
+			t.Run("together", func(t *testing.T) { compareChains(t, release, mix, responses[2], nil) })
+			listed.checkGolden(t)
 		})
 	}
 }
 
-var record = flag.Bool("record", false, "ask the older lines of Istio anew")
+var recordFlag = flag.Bool("record", false, "ask the older lines of Istio anew")
 
 // answers asks the line that is linked here, and looks up what the others have said.
-func answers(t *testing.T, line Line, requests ...*builder.Request) []*builder.Response {
+func istiodResponses(t *testing.T, release Release, requests ...*builder.Request) []*builder.Response {
 	t.Helper()
-	if line.modfile == "" || *record {
-		responses, err := line.Ask(t.Context(), requests...)
-		if err == nil && line.modfile != "" {
-			err = line.Record(requests, responses)
+	if release.modfile == "" || *recordFlag {
+		responses, err := release.Run(t.Context(), requests...)
+		if err == nil && release.modfile != "" {
+			err = release.SaveRecording(requests, responses)
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
 		return responses
 	}
-	recorded, err := line.Recorded()
+	recorded, err := release.LoadRecording()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out []*builder.Response
 	for _, r := range requests {
-		response, err := recorded.Answer(r)
+		response, err := recorded.ResponseFor(r)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -67,22 +67,22 @@ func answers(t *testing.T, line Line, requests ...*builder.Request) []*builder.R
 }
 
 // alone asks about every object on its own: in each mesh, if that matters to it, and in each place, if attachment does.
-func alone(t testing.TB, entries []*Entry) []Question {
+func singleObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
 	t.Helper()
-	all := meshes(t)
-	var out []Question
+	all := testMeshes(t)
+	var out []TestCase
 	for i, e := range entries {
-		in, at := all[:1], places[:1]
+		in, at := all[:1], waypointChains[:1]
 		if slices.ContainsFunc([]string{"principals", "principal", "domains", "domain", "custom", "names", "lines", "targets", "structure", "invalid"},
-			func(s string) bool { return e.File == s || strings.HasSuffix(e.File, "-"+s) }) {
+			func(s string) bool { return e.Topic == s || strings.HasSuffix(e.Topic, "-"+s) }) {
 			in = all
 		}
-		if strings.HasSuffix(e.File, "targets") {
-			at = places
+		if strings.HasSuffix(e.Topic, "targets") {
+			at = waypointChains
 		}
 		for _, m := range in {
 			for _, p := range at {
-				out = append(out, Question{Entries: []int{i}, Mesh: m, Place: p})
+				out = append(out, TestCase{Entries: []int{i}, Mesh: m, Chain: p})
 			}
 		}
 	}
@@ -90,32 +90,32 @@ func alone(t testing.TB, entries []*Entry) []Question {
 }
 
 // isInvalid tells whether an object is one that no istiod takes.
-func isInvalid(e *Entry) bool { return strings.HasSuffix(e.File, "invalid") }
+func isInvalid(e *CorpusEntry) bool { return strings.HasSuffix(e.Topic, "invalid") }
 
 // notValid asks about the objects that at least one line refuses.
-func notValid(t testing.TB, entries []*Entry) []Question {
-	m := meshes(t)[0]
-	var out []Question
+func invalidObjectCases(t testing.TB, entries []*CorpusEntry) []TestCase {
+	m := testMeshes(t)[0]
+	var out []TestCase
 	for i, e := range entries {
-		if isInvalid(e) || e.File == "lines" {
-			out = append(out, Question{Entries: []int{i}, Mesh: m, Place: places[0]})
+		if isInvalid(e) || e.Topic == "lines" {
+			out = append(out, TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]})
 		}
 	}
 	return out
 }
 
 // together asks about n random handfuls of the objects that we take for this line.
-func together(t testing.TB, entries []*Entry, line Line, n int) []Question {
-	all := meshes(t)
-	random := rand.New(rand.NewPCG(1, uint64(line.Version)))
+func combinedCases(t testing.TB, entries []*CorpusEntry, release Release, n int) []TestCase {
+	all := testMeshes(t)
+	random := rand.New(rand.NewPCG(1, uint64(release.Version)))
 	var policies, custom, tokens []int
-	one := &questionnaire{corpus: entries}
+	one := &caseBatch{corpus: entries}
 	for i, e := range entries {
 		if isInvalid(e) {
 			continue
 		}
 		if slices.ContainsFunc(all, func(m *Mesh) bool {
-			_, err := one.ours(&Question{Entries: []int{i}, Mesh: m, Place: places[0]}, line.Version)
+			_, err := one.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: m, Chain: waypointChains[0]}, release.Version)
 			return err != nil
 		}) {
 			continue
@@ -123,13 +123,13 @@ func together(t testing.TB, entries []*Entry, line Line, n int) []Question {
 		switch {
 		case e.Kind == "RequestAuthentication":
 			tokens = append(tokens, i)
-		case e.File == "custom":
+		case e.Topic == "custom":
 			custom = append(custom, i)
 		default:
 			policies = append(policies, i)
 		}
 	}
-	var out []Question
+	var out []TestCase
 	for range n {
 		chosen := map[int]bool{}
 		for count := 2 + random.IntN(5); len(chosen) < count; {
@@ -142,9 +142,9 @@ func together(t testing.TB, entries []*Entry, line Line, n int) []Question {
 			}
 			chosen[from[random.IntN(len(from))]] = true
 		}
-		q := Question{Mesh: all[random.IntN(len(all))], Place: places[0], MultipleProviders: random.IntN(2) == 0}
+		q := TestCase{Mesh: all[random.IntN(len(all))], Chain: waypointChains[0], MultipleProviders: random.IntN(2) == 0}
 		if random.IntN(4) == 0 {
-			q.Place = places[random.IntN(len(places))]
+			q.Chain = waypointChains[random.IntN(len(waypointChains))]
 		}
 		for i := range chosen {
 			q.Entries = append(q.Entries, i)
@@ -156,59 +156,59 @@ func together(t testing.TB, entries []*Entry, line Line, n int) []Question {
 }
 
 // refusals looks at what the line's istiod does not take.
-func refusals(t *testing.T, line Line, q *questionnaire, response *builder.Response, listed *differences) {
+func checkRejections(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
 	t.Helper()
-	taken := 0
+	accepted := 0
 	for i, e := range q.corpus {
-		why, refused := response.Refused[i]
+		reason, rejected := response.Refused[i]
 		switch {
-		case !refused && isInvalid(e):
+		case !rejected && isInvalid(e):
 			t.Errorf("%s is taken by istiod, and should not be", e)
-		case !refused && e.Kind == "AuthorizationPolicy":
-			taken++
-		case refused && !isInvalid(e) && e.File != "lines" && (line.modfile == "" || !isNewer(e)):
-			t.Errorf("%s is refused by istiod, and should not be: %s", e, why)
+		case !rejected && e.Kind == "AuthorizationPolicy":
+			accepted++
+		case rejected && !isInvalid(e) && e.Topic != "lines" && (release.modfile == "" || !usesNewFeature(e)):
+			t.Errorf("%s is refused by istiod, and should not be: %s", e, reason)
 		}
-		if !refused {
+		if !rejected {
 			continue
 		}
-		if _, err := q.ours(&Question{Entries: []int{i}, Mesh: meshes(t)[0], Place: places[0]}, line.Version); err == nil {
-			listed.add("taken by us, though istiod refuses it", e.String(), why)
+		if _, err := q.buildWithAuthz(&TestCase{Entries: []int{i}, Mesh: testMeshes(t)[0], Chain: waypointChains[0]}, release.Version); err == nil {
+			listed.add("taken by us, though istiod refuses it", e.String(), reason)
 		}
 	}
-	t.Logf("istiod takes %d policies of %d objects", taken, len(q.corpus))
-	if taken < 300 {
+	t.Logf("istiod takes %d policies of %d objects", accepted, len(q.corpus))
+	if accepted < 300 {
 		t.Error("that is too few to say anything")
 	}
 }
 
 // newer are signs of what older lines do not take: fields and conditions, a target, a token without an issuer.
-var newer = []string{"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:"}
+var newFeatureMarkers = []string{"erviceAccount", "rustDomain", "spaceDelimitedClaims", "presence: ", "kind: GatewayClass", "jwtRules: [{jwksUri:"}
 
-func isNewer(e *Entry) bool {
-	return slices.ContainsFunc(newer, func(sign string) bool { return strings.Contains(e.Text, sign) })
+func usesNewFeature(e *CorpusEntry) bool {
+	return slices.ContainsFunc(newFeatureMarkers, func(sign string) bool { return strings.Contains(e.YAML, sign) })
 }
 
 // compare looks at the questions about objects that istiod takes. Where we answer with an error, that has to be listed, if
 // there is a list.
-func compare(t *testing.T, line Line, q *questionnaire, response *builder.Response, listed *differences) {
+func compareChains(t *testing.T, release Release, q *caseBatch, response *builder.Response, listed *acceptanceDiffs) {
 	t.Helper()
 	compared, filters, found := 0, 0, 0
-	for i := range q.questions {
-		c := &q.questions[i]
+	for i := range q.cases {
+		c := &q.cases[i]
 		if slices.ContainsFunc(c.Entries, func(e int) bool { return response.Refused[e] != "" }) {
 			continue
 		}
-		if died := response.Chains[i].Panic; died != "" && q.unvalidated {
-			listed.add("istiod dies of it, if it gets past its validation", strings.Join(q.names(c), ", "), died)
+		if panicMsg := response.Chains[i].Panic; panicMsg != "" && q.unvalidated {
+			listed.add("istiod dies of it, if it gets past its validation", strings.Join(q.objectNames(c), ", "), panicMsg)
 			continue
-		} else if died != "" {
-			t.Errorf("istiod dies: %s: %s", died, q.describe(c))
+		} else if panicMsg != "" {
+			t.Errorf("istiod dies: %s: %s", panicMsg, q.describe(c))
 			continue
 		}
-		ours, err := q.ours(c, line.Version)
+		ours, err := q.buildWithAuthz(c, release.Version)
 		if err != nil && listed != nil {
-			listed.add("an error of ours, though istiod takes it", strings.Join(q.names(c), ", "), err.Error())
+			listed.add("an error of ours, though istiod takes it", strings.Join(q.objectNames(c), ", "), err.Error())
 			continue
 		} else if err != nil {
 			t.Errorf("%s: %v", q.describe(c), err)
@@ -220,7 +220,7 @@ func compare(t *testing.T, line Line, q *questionnaire, response *builder.Respon
 			istiod, ours []builder.Filter
 		}{{"HTTP", response.Chains[i].HTTP, ours.HTTP}, {"TCP", response.Chains[i].TCP, ours.TCP}} {
 			filters += len(chain.istiod)
-			diff, err := difference(chain.istiod, chain.ours)
+			diff, err := diffChains(chain.istiod, chain.ours)
 			if err != nil {
 				t.Fatalf("%s: %v", q.describe(c), err)
 			}
@@ -228,14 +228,14 @@ func compare(t *testing.T, line Line, q *questionnaire, response *builder.Respon
 				continue
 			}
 			if found++; found <= 10 {
-				t.Errorf("istiod %s, %s chain, %s\n%s", line.Name, chain.name, q.describe(c), diff)
+				t.Errorf("istiod %s, %s chain, %s\n%s", release.Name, chain.name, q.describe(c), diff)
 			}
 		}
 	}
 	if found > 10 {
 		t.Errorf("%d differences in all", found)
 	}
-	t.Logf("%d of %d questions compared, with %d filters of istiod's", compared, len(q.questions), filters)
+	t.Logf("%d of %d questions compared, with %d filters of istiod's", compared, len(q.cases), filters)
 	if filters < compared/2 {
 		t.Error("most chains are empty: the questions are wrong")
 	}

@@ -23,19 +23,21 @@ type Recording struct {
 }
 
 // errStale wraps all reasons to ask again.
-var errStale = errors.New("`make record` asks again")
+var errStaleRecording = errors.New("`make record` asks again")
 
-func (l Line) recording() string { return filepath.Join("testdata", "answers", l.Name+".json.gz") }
+func (l Release) recordingPath() string {
+	return filepath.Join("testdata", "answers", l.Name+".json.gz")
+}
 
 // pin is the version of Istio that the line's requirements name.
-var pin = regexp.MustCompile(`(?m)^\s*istio\.io/istio (\S+)$`)
+var istioRequireRegexp = regexp.MustCompile(`(?m)^\s*istio\.io/istio (\S+)$`)
 
-func (l Line) pinned() (string, error) {
+func (l Release) pinnedVersion() (string, error) {
 	text, err := os.ReadFile(l.modfile)
 	if err != nil {
 		return "", err
 	}
-	found := pin.FindSubmatch(text)
+	found := istioRequireRegexp.FindSubmatch(text)
 	if found == nil {
 		return "", fmt.Errorf("%s does not name istio.io/istio", l.modfile)
 	}
@@ -43,10 +45,10 @@ func (l Line) pinned() (string, error) {
 }
 
 // Recorded reads what the line answered.
-func (l Line) Recorded() (*Recording, error) {
-	file, err := os.Open(l.recording())
+func (l Release) LoadRecording() (*Recording, error) {
+	file, err := os.Open(l.recordingPath())
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errStale, err)
+		return nil, fmt.Errorf("%w: %w", errStaleRecording, err)
 	}
 	defer func() { _ = file.Close() }()
 	plain, err := gzip.NewReader(file)
@@ -57,16 +59,16 @@ func (l Line) Recorded() (*Recording, error) {
 	if err := json.NewDecoder(plain).Decode(r); err != nil {
 		return nil, fmt.Errorf("%s: %w", file.Name(), err)
 	}
-	want, err := l.pinned()
+	want, err := l.pinnedVersion()
 	if err == nil && r.Istio != want {
-		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, l.modfile, want, errStale)
+		err = fmt.Errorf("%s is of Istio %s, and %s names %s: %w", file.Name(), r.Istio, l.modfile, want, errStaleRecording)
 	}
 	return r, err
 }
 
 // Record writes what the line has answered.
-func (l Line) Record(requests []*builder.Request, responses []*builder.Response) error {
-	version, err := l.pinned()
+func (l Release) SaveRecording(requests []*builder.Request, responses []*builder.Response) error {
+	version, err := l.pinnedVersion()
 	if err != nil {
 		return err
 	}
@@ -76,18 +78,18 @@ func (l Line) Record(requests []*builder.Request, responses []*builder.Response)
 		return err
 	}
 	err = json.NewEncoder(packed).Encode(Recording{Istio: version, Requests: requests, Responses: responses})
-	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(l.recording()), 0o750)); err != nil {
+	if err := errors.Join(err, packed.Close(), os.MkdirAll(filepath.Dir(l.recordingPath()), 0o750)); err != nil {
 		return err
 	}
-	return os.WriteFile(l.recording(), out.Bytes(), 0o600)
+	return os.WriteFile(l.recordingPath(), out.Bytes(), 0o600)
 }
 
 // Answer returns the response to a request of this run.
-func (r *Recording) Answer(request *builder.Request) (*builder.Response, error) {
-	for i, asked := range r.Requests {
-		if reflect.DeepEqual(asked, request) {
+func (r *Recording) ResponseFor(request *builder.Request) (*builder.Response, error) {
+	for i, recorded := range r.Requests {
+		if reflect.DeepEqual(recorded, request) {
 			return r.Responses[i], nil
 		}
 	}
-	return nil, fmt.Errorf("istiod %s was never asked this: %w", r.Istio, errStale)
+	return nil, fmt.Errorf("istiod %s was never asked this: %w", r.Istio, errStaleRecording)
 }

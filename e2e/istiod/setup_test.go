@@ -14,7 +14,7 @@ import (
 )
 
 // meshes in which the corpus is looked at; the first is Istio's default.
-func meshes(t testing.TB) []*Mesh {
+func testMeshes(t testing.TB) []*Mesh {
 	t.Helper()
 	raw, err := os.ReadFile("testdata/mesh.yaml")
 	if err != nil {
@@ -23,8 +23,8 @@ func meshes(t testing.TB) []*Mesh {
 	var out []*Mesh
 	for _, m := range []Mesh{
 		{Name: "default"},
-		{Name: "renamed", TrustDomain: "new-td", Aliases: []string{"old-td"}},
-		{Name: "aliases", Aliases: []string{"old-td", "*-td", "example.org"}},
+		{Name: "renamed", TrustDomain: "new-td", TrustDomainAliases: []string{"old-td"}},
+		{Name: "aliases", TrustDomainAliases: []string{"old-td", "*-td", "example.org"}},
 		{Name: "other root namespace, no providers", RootNamespace: "mesh-root", TrustDomain: "old-td"},
 	} {
 		providers := string(raw)
@@ -41,27 +41,27 @@ func meshes(t testing.TB) []*Mesh {
 }
 
 // service makes a Service of the cluster.
-func service(namespace, name string) *builder.Service {
+func newService(namespace, name string) *builder.Service {
 	return &builder.Service{Namespace: namespace, Name: name, Hostname: name + "." + namespace + ".svc.cluster.local"}
 }
 
-var waypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
+var defaultWaypoint = builder.Gateway{Namespace: "default", Name: "waypoint"}
 
 // places are chains of waypoints; most of the corpus is attached to the first.
-var places = []*Place{
-	{"Service default/reviews", waypoint, service("default", "reviews")},
-	{"Service default/ratings", waypoint, service("default", "ratings")},
-	{"Service other/reviews", waypoint, service("other", "reviews")},
-	{"ServiceEntry default/external", waypoint, &builder.Service{Namespace: "default", Name: "external", Hostname: "external.example.com", External: true}},
-	{"workloads", waypoint, nil},
+var waypointChains = []*WaypointChain{
+	{"Service default/reviews", defaultWaypoint, newService("default", "reviews")},
+	{"Service default/ratings", defaultWaypoint, newService("default", "ratings")},
+	{"Service other/reviews", defaultWaypoint, newService("other", "reviews")},
+	{"ServiceEntry default/external", defaultWaypoint, &builder.Service{Namespace: "default", Name: "external", Hostname: "external.example.com", External: true}},
+	{"workloads", defaultWaypoint, nil},
 	{"workloads behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, nil},
-	{"Service default/reviews behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, service("default", "reviews")},
-	{"Service istio-system/reviews behind istio-system/waypoint", builder.Gateway{Namespace: "istio-system", Name: "waypoint"}, service("istio-system", "reviews")},
+	{"Service default/reviews behind other/waypoint", builder.Gateway{Namespace: "other", Name: "waypoint"}, newService("default", "reviews")},
+	{"Service istio-system/reviews behind istio-system/waypoint", builder.Gateway{Namespace: "istio-system", Name: "waypoint"}, newService("istio-system", "reviews")},
 }
 
 // keyServer answers for http://keys.test:8080, from which the corpus has keys for tokens. It is the proxy that istiod and we ask it through: what was recorded has
 // the same name in it as every run.
-func keyServer() *httptest.Server {
+func startJWKSProxy() *httptest.Server {
 	return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Host != "keys.test:8080" {
 			http.Error(w, "no such host", http.StatusBadGateway)
@@ -79,7 +79,7 @@ func keyServer() *httptest.Server {
 }
 
 func TestMain(m *testing.M) {
-	server := keyServer()
+	server := startJWKSProxy()
 	if err := os.Setenv("HTTP_PROXY", server.URL); err != nil { // before the first request: net/http reads it once
 		panic(err)
 	}
@@ -88,9 +88,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func corpus(t testing.TB) []*Entry {
+func loadCorpus(t testing.TB) []*CorpusEntry {
 	t.Helper()
-	entries, err := Corpus("testdata/corpus")
+	entries, err := ReadCorpus("testdata/corpus")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,28 +98,28 @@ func corpus(t testing.TB) []*Entry {
 }
 
 // differences are objects that one side takes and the other does not, with the reason, by title.
-type differences struct {
+type acceptanceDiffs struct {
 	file  string
 	found map[string]map[string]string
 }
 
-func newDifferences(line Line) *differences {
-	return &differences{file: filepath.Join("testdata", "differences", line.Name+".txt"), found: map[string]map[string]string{}}
+func newAcceptanceDiffs(release Release) *acceptanceDiffs {
+	return &acceptanceDiffs{file: filepath.Join("testdata", "differences", release.Name+".txt"), found: map[string]map[string]string{}}
 }
 
-func (d *differences) add(title, object, why string) {
+func (d *acceptanceDiffs) add(title, object, reason string) {
 	if d.found[title] == nil {
 		d.found[title] = map[string]string{}
 	}
-	why = strings.Join(strings.Fields(why), " ")
-	if len(why) > 200 {
-		why = strings.ToValidUTF8(why[:200], "") + "…"
+	reason = strings.Join(strings.Fields(reason), " ")
+	if len(reason) > 200 {
+		reason = strings.ToValidUTF8(reason[:200], "") + "…"
 	}
-	d.found[title][object] = why
+	d.found[title][object] = reason
 }
 
 // check compares with the file, and writes it with -update.
-func (d *differences) check(t *testing.T) {
+func (d *acceptanceDiffs) checkGolden(t *testing.T) {
 	t.Helper()
 	var b strings.Builder
 	for _, title := range slices.Sorted(maps.Keys(d.found)) {

@@ -27,25 +27,25 @@ import (
 
 // Labels and annotations of ambient mode.
 const (
-	dataplaneMode   = "istio.io/dataplane-mode"              // label of namespaces and pods: ambient, none
-	redirection     = "ambient.istio.io/redirection"         // annotation that Istio's CNI puts on pods it has taken in
-	networkLabel    = "topology.istio.io/network"            // of pods: from another network only gateways lead there
-	serviceLabel    = discoveryv1.LabelServiceName           // of EndpointSlices
-	trustDomain     = "cluster.local"                        // Istio's default
-	audience        = "istio-ca"                             // of tokens that istiod takes
-	certificate     = 24 * time.Hour                         // validity that ztunnel asks for
-	annotationPatch = `{"metadata":{"annotations":{%q:%q}}}` // a merge patch
+	dataplaneModeLabel    = "istio.io/dataplane-mode"              // label of namespaces and pods: ambient, none
+	redirectionAnnotation = "ambient.istio.io/redirection"         // annotation that Istio's CNI puts on pods it has taken in
+	networkLabel          = "topology.istio.io/network"            // of pods: from another network only gateways lead there
+	serviceLabel          = discoveryv1.LabelServiceName           // of EndpointSlices
+	trustDomain           = "cluster.local"                        // Istio's default
+	tokenAudience         = "istio-ca"                             // of tokens that istiod takes
+	certificateTTL        = 24 * time.Hour                         // validity that ztunnel asks for
+	annotationPatchFormat = `{"metadata":{"annotations":{%q:%q}}}` // a merge patch
 )
 
 // ztunnels are those of ambient pods, by pod address: each tells the identities
 // that have opened tunnels to it.
-type ztunnels struct {
+type ztunnelRegistry struct {
 	mu    sync.Mutex
 	peers map[string]func() ([]string, error)
 }
 
 // Tunnels is a pod's way into the mesh.
-type Tunnels interface {
+type MeshClient interface {
 	// Connect opens a connection to an IP:port as an application in the pod would.
 	Connect(ctx context.Context, authority string) (net.Conn, error)
 	// HTTP returns a client whose every request goes to authority, whatever host its URL names. With keep, a connection carries many requests;
@@ -62,55 +62,55 @@ func SPIFFE(namespace, serviceAccount string) string {
 // attach does for a new pod what CNI and ztunnel do on a node in ambient mode:
 // if pod and namespace are in the mesh, it gets an HBONE server, and the
 // annotation that tells istiod about it.
-func (l *Lab) attach(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (detach func(), err error) {
+func (l *Lab) enrollPod(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (detach func(), err error) {
 	namespace, err := l.Kube.CoreV1().Namespaces().Get(ctx, pod.Namespace, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	mode, ok := pod.Labels[dataplaneMode]
+	mode, ok := pod.Labels[dataplaneModeLabel]
 	if !ok {
-		mode = namespace.Labels[dataplaneMode]
+		mode = namespace.Labels[dataplaneModeLabel]
 	}
 	if mode != "ambient" {
-		if l.captured {
-			return l.kubeProxy(sandbox)
+		if l.captureEnabled {
+			return l.startKubeProxy(sandbox)
 		}
 		return nil, nil
 	}
 	if _, err := l.Kube.CoreV1().Pods(pod.Namespace).Patch(ctx, pod.Name, types.MergePatchType,
-		fmt.Appendf(nil, annotationPatch, redirection, "enabled"), metav1.PatchOptions{}); err != nil {
+		fmt.Appendf(nil, annotationPatchFormat, redirectionAnnotation, "enabled"), metav1.PatchOptions{}); err != nil {
 		return nil, err
 	}
 	ip := sandbox.IP.String()
-	if os.Getenv(ztunnel.Env) != "" {
+	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
 		real, err := l.startZtunnel(ctx, pod, sandbox)
 		if err != nil {
 			return nil, err
 		}
-		l.ztunnels.put(ip, real.Peers)
+		l.ztunnels.put(ip, real.PeerIdentities)
 		return func() {
 			l.ztunnels.remove(ip)
 			real.Stop()
 		}, nil
 	}
-	identity, err := l.Identity(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
+	identity, err := l.FetchIdentity(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
 	if err != nil {
 		return nil, err
 	}
 	server := &ztun.Server{
 		IP: ip, Identity: identity, Dial: sandbox.Dial, Directory: &l.directory,
-		Service: func(ctx context.Context, authority string) (string, bool) {
-			pods, port, err := l.behind(ctx, authority)
+		ResolveService: func(ctx context.Context, authority string) (string, bool) {
+			pods, port, err := l.resolveServiceAuthority(ctx, authority)
 			return net.JoinHostPort(ip, port), err == nil && slices.Contains(pods, ip)
 		},
 	}
-	end, err := l.serve(sandbox, ztun.HBONEPort, server.Serve)
+	end, err := l.serveInPod(sandbox, ztun.HBONEPort, server.Serve)
 	if err != nil {
 		return nil, err
 	}
 	release := func() {}
-	if l.captured {
-		if release, err = l.capture(sandbox, identity); err != nil {
+	if l.captureEnabled {
+		if release, err = l.captureTraffic(sandbox, identity); err != nil {
 			end()
 			return nil, err
 		}
@@ -123,7 +123,7 @@ func (l *Lab) attach(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandb
 	}, nil
 }
 
-func (z *ztunnels) put(ip string, peers func() ([]string, error)) {
+func (z *ztunnelRegistry) put(ip string, peers func() ([]string, error)) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	if z.peers == nil {
@@ -132,14 +132,14 @@ func (z *ztunnels) put(ip string, peers func() ([]string, error)) {
 	z.peers[ip] = peers
 }
 
-func (z *ztunnels) remove(ip string) {
+func (z *ztunnelRegistry) remove(ip string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	delete(z.peers, ip)
 }
 
 // serve tells whether the pod at ip is in the mesh.
-func (z *ztunnels) serve(ip string) bool {
+func (z *ztunnelRegistry) has(ip string) bool {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	return z.peers[ip] != nil
@@ -160,26 +160,26 @@ func (l *Lab) Peers(ip string) ([]string, error) {
 }
 
 // Identity gets a certificate for a service account from istiod.
-func (l *Lab) Identity(ctx context.Context, namespace, serviceAccount string) (*ztun.Identity, error) {
-	root, err := l.meshRoot(ctx, namespace)
+func (l *Lab) FetchIdentity(ctx context.Context, namespace, serviceAccount string) (*ztun.Identity, error) {
+	root, err := l.waitForRootCert(ctx, namespace)
 	if err != nil {
 		return nil, err
 	}
-	token, err := l.token(ctx, namespace, serviceAccount)
+	token, err := l.createToken(ctx, namespace, serviceAccount)
 	if err != nil {
 		return nil, err
 	}
 	ca := ztun.CA{
 		Address: net.JoinHostPort(nodeIP, "15012"), ServerName: "istiod.istio-system.svc",
-		RootPEM: root, Cluster: cluster,
+		RootPEM: root, Cluster: clusterID,
 	}
-	return ca.Fetch(ctx, SPIFFE(namespace, serviceAccount), token, certificate)
+	return ca.Fetch(ctx, SPIFFE(namespace, serviceAccount), token, certificateTTL)
 }
 
 // token returns one of a service account that istiod takes.
-func (l *Lab) token(ctx context.Context, namespace, serviceAccount string) (string, error) {
+func (l *Lab) createToken(ctx context.Context, namespace, serviceAccount string) (string, error) {
 	token, err := l.Kube.CoreV1().ServiceAccounts(namespace).CreateToken(ctx, serviceAccount,
-		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{audience}}}, metav1.CreateOptions{})
+		&authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{Audiences: []string{tokenAudience}}}, metav1.CreateOptions{})
 	if err != nil {
 		return "", err
 	}
@@ -188,34 +188,34 @@ func (l *Lab) token(ctx context.Context, namespace, serviceAccount string) (stri
 
 // Via returns the way from a running pod, under that pod's identity, through
 // the ready pods of a service (a waypoint's).
-func (l *Lab) Via(ctx context.Context, namespace, pod, waypoint string) (Tunnels, error) {
-	return l.tunnels(ctx, namespace, pod, SPIFFE(namespace, waypoint), l.firstOf(namespace, waypoint))
+func (l *Lab) ClientViaWaypoint(ctx context.Context, namespace, pod, waypoint string) (MeshClient, error) {
+	return l.newMeshClient(ctx, namespace, pod, SPIFFE(namespace, waypoint), l.firstEndpointResolver(namespace, waypoint))
 }
 
 // Led returns the way that istiod has ztunnels take from a running pod at each moment, under that pod's identity: through a waypoint, or past it.
-func (l *Lab) Led(ctx context.Context, namespace, name string) (Tunnels, error) {
+func (l *Lab) RoutedClient(ctx context.Context, namespace, name string) (MeshClient, error) {
 	sandbox, err := l.Runner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
 	}
-	if os.Getenv(ztunnel.Env) != "" {
-		return captured{sandbox}, nil
+	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
+		return capturedClient{sandbox}, nil
 	}
 	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	identity, err := l.Identity(ctx, namespace, pod.Spec.ServiceAccountName)
+	identity, err := l.FetchIdentity(ctx, namespace, pod.Spec.ServiceAccountName)
 	if err != nil {
 		return nil, err
 	}
-	return led{&ztun.Outbound{Identity: identity, Directory: &l.directory, Dial: sandbox.Dial, Logf: l.logf}}, nil
+	return routedClient{&ztun.Outbound{Identity: identity, Directory: &l.directory, Dial: sandbox.Dial, Logf: l.logf}}, nil
 }
 
 // led is a pod whose connections go where istiod says.
-type led struct{ *ztun.Outbound }
+type routedClient struct{ *ztun.Outbound }
 
-func (l led) Connect(ctx context.Context, authority string) (net.Conn, error) {
+func (l routedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(authority)
 	if err != nil {
 		return nil, err
@@ -223,35 +223,35 @@ func (l led) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	return l.Outbound.Connect(ctx, to)
 }
 
-func (l led) HTTP(authority string, keep bool) *http.Client {
-	return ztun.Client(l.Connect, authority, keep)
+func (l routedClient) HTTP(authority string, keep bool) *http.Client {
+	return ztun.NewHTTPClient(l.Connect, authority, keep)
 }
 
 // Direct returns the way from a running pod to the pod at ip, without a waypoint.
-func (l *Lab) Direct(ctx context.Context, namespace, pod, ip string) (Tunnels, error) {
-	return l.tunnels(ctx, namespace, pod, "", func(context.Context) (string, error) { return ip, nil })
+func (l *Lab) DirectClient(ctx context.Context, namespace, pod, ip string) (MeshClient, error) {
+	return l.newMeshClient(ctx, namespace, pod, "", func(context.Context) (string, error) { return ip, nil })
 }
 
-func (l *Lab) tunnels(ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error)) (Tunnels, error) {
+func (l *Lab) newMeshClient(ctx context.Context, namespace, name, peer string, address func(context.Context) (string, error)) (MeshClient, error) {
 	sandbox, err := l.Runner.Sandbox(namespace, name)
 	if err != nil {
 		return nil, err
 	}
-	if os.Getenv(ztunnel.Env) != "" {
-		return captured{sandbox}, nil // who is next is for ztunnel to say
+	if os.Getenv(ztunnel.BinaryEnvVar) != "" {
+		return capturedClient{sandbox}, nil // who is next is for ztunnel to say
 	}
 	pod, err := l.Kube.CoreV1().Pods(namespace).Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return nil, err
 	}
-	return l.pool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
+	return l.newPool(ctx, namespace, pod.Spec.ServiceAccountName, peer, address, sandbox.Dial)
 }
 
 // Observer returns tunnels through the ready pods of a waypoint's service that
 // show what a real ztunnel would not tell: certificates, and when GOAWAY comes.
 // They begin on the node, with the identity of a service account.
-func (l *Lab) Observer(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
-	return l.pool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint), l.firstOf(namespace, waypoint),
+func (l *Lab) ObserverPool(ctx context.Context, namespace, serviceAccount, waypoint string) (*ztun.Pool, error) {
+	return l.newPool(ctx, namespace, serviceAccount, SPIFFE(namespace, waypoint), l.firstEndpointResolver(namespace, waypoint),
 		func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		})
@@ -259,8 +259,8 @@ func (l *Lab) Observer(ctx context.Context, namespace, serviceAccount, waypoint 
 
 // firstOf returns a function that knows the address of a service's first ready
 // pod.
-func (l *Lab) firstOf(namespace, service string) func(context.Context) (string, error) {
-	return remembered(func(ctx context.Context) (string, error) {
+func (l *Lab) firstEndpointResolver(namespace, service string) func(context.Context) (string, error) {
+	return cacheAddress(func(ctx context.Context) (string, error) {
 		ips, err := l.Endpoints(ctx, namespace, service)
 		if err != nil {
 			return "", err
@@ -274,27 +274,27 @@ func (l *Lab) firstOf(namespace, service string) func(context.Context) (string, 
 
 // remembered asks for an address at most every 50 ms. Tunnels are opened by the hundred each second, which would keep the API server busy,
 // and what a real ztunnel knows of endpoints is about as old.
-func remembered(ask func(context.Context) (string, error)) func(context.Context) (string, error) {
+func cacheAddress(resolve func(context.Context) (string, error)) func(context.Context) (string, error) {
 	var mu sync.Mutex
 	var address string
-	var asked time.Time
+	var resolvedAt time.Time
 	return func(ctx context.Context) (string, error) {
 		mu.Lock()
 		defer mu.Unlock()
-		if time.Since(asked) < 50*time.Millisecond {
+		if time.Since(resolvedAt) < 50*time.Millisecond {
 			return address, nil
 		}
-		got, err := ask(ctx)
+		got, err := resolve(ctx)
 		if err == nil {
-			address, asked = got, time.Now()
+			address, resolvedAt = got, time.Now()
 		}
 		return got, err
 	}
 }
 
-func (l *Lab) pool(ctx context.Context, namespace, serviceAccount, peer string, address func(context.Context) (string, error),
+func (l *Lab) newPool(ctx context.Context, namespace, serviceAccount, peer string, address func(context.Context) (string, error),
 	dial func(context.Context, string) (net.Conn, error)) (*ztun.Pool, error) {
-	identity, err := l.Identity(ctx, namespace, serviceAccount)
+	identity, err := l.FetchIdentity(ctx, namespace, serviceAccount)
 	if err != nil {
 		return nil, err
 	}
@@ -328,7 +328,7 @@ func (l *Lab) Endpoints(ctx context.Context, namespace, service string) ([]strin
 }
 
 // behind returns the ready pods behind NAME.NAMESPACE.svc.cluster.local:PORT, and the port at which they serve it.
-func (l *Lab) behind(ctx context.Context, authority string) (pods []string, port string, err error) {
+func (l *Lab) resolveServiceAuthority(ctx context.Context, authority string) (pods []string, port string, err error) {
 	host, wanted, _ := strings.Cut(authority, ":")
 	name, inside, _ := strings.Cut(strings.TrimSuffix(host, ".svc."+trustDomain), ".")
 	service, err := l.Kube.CoreV1().Services(inside).Get(ctx, name, metav1.GetOptions{})
@@ -365,7 +365,7 @@ func (l *Lab) WaitReady(ctx context.Context, namespace, selector string, n int, 
 		pods = list.Items
 		var states []error
 		for _, p := range pods {
-			if !ready(&p) {
+			if !isPodReady(&p) {
 				states = append(states, fmt.Errorf("pod %s is %s, not ready: %s", p.Name, p.Status.Phase, p.Status.Message))
 			}
 		}
@@ -377,7 +377,7 @@ func (l *Lab) WaitReady(ctx context.Context, namespace, selector string, n int, 
 	return pods, err
 }
 
-func ready(p *corev1.Pod) bool {
+func isPodReady(p *corev1.Pod) bool {
 	for _, c := range p.Status.Conditions {
 		if c.Type == corev1.PodReady {
 			return c.Status == corev1.ConditionTrue && p.DeletionTimestamp == nil

@@ -15,7 +15,7 @@ import (
 )
 
 // takesTheChart gives what the chart makes of each of its values, and of its examples, to the API server, which says what it would do with it.
-func (s *scenario) takesTheChart(ctx context.Context, t *testing.T) {
+func (s *scenario) testChartIsAccepted(ctx context.Context, t *testing.T) {
 	every, err := os.ReadFile("../chart/testdata/every.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -32,11 +32,11 @@ func (s *scenario) takesTheChart(ctx context.Context, t *testing.T) {
 		}
 		all[name] = string(values)
 	}
-	people, err := filepath.Glob("../chart/testdata/people/*.yaml")
-	if err != nil || len(people) < 20 {
-		t.Fatalf("%d sets of values, %v", len(people), err)
+	userValueFiles, err := filepath.Glob("../chart/testdata/people/*.yaml")
+	if err != nil || len(userValueFiles) < 20 {
+		t.Fatalf("%d sets of values, %v", len(userValueFiles), err)
 	}
-	for _, name := range people {
+	for _, name := range userValueFiles {
 		if filepath.Base(name) == "dual-stack.yaml" {
 			continue // the lab's cluster has one family of addresses, and refuses a second
 		}
@@ -51,7 +51,7 @@ func (s *scenario) takesTheChart(ctx context.Context, t *testing.T) {
 			t.Fatalf("%s %v", out, err)
 		}
 	}
-	file := filepath.Join(state, "chart.yaml")
+	file := filepath.Join(stateDir, "chart.yaml")
 	for name, values := range all {
 		rendered, err := chart.Render(ctx, charts.Waypoint(), "lab", "shop", values)
 		if err != nil {

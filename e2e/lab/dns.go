@@ -13,13 +13,13 @@ import (
 )
 
 // ttl of DNS answers, in seconds: Kubernetes' own.
-const ttl = 5
+const dnsTTLSeconds = 5
 
 // serveDNS answers for the names of services, from the node's address, until ctx ends. Pods of the mesh also learn its own names, as from their ztunnel.
 // Nobody is asked for other names: there are none.
 func (l *Lab) serveDNS(ctx context.Context) error {
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, request *dns.Msg) {
-		if err := w.WriteMsg(l.answer(request, l.ztunnels.serve(hostOf(w.RemoteAddr())))); err != nil && ctx.Err() == nil {
+		if err := w.WriteMsg(l.resolveDNSQuery(request, l.ztunnels.has(hostOf(w.RemoteAddr())))); err != nil && ctx.Err() == nil {
 			l.logf("DNS: %v", err)
 		}
 	})
@@ -49,36 +49,36 @@ func hostOf(address net.Addr) string {
 	return host
 }
 
-func (l *Lab) answer(request *dns.Msg, toMesh bool) *dns.Msg {
-	answer := new(dns.Msg)
-	answer.SetReply(request)
-	answer.Authoritative = true
+func (l *Lab) resolveDNSQuery(request *dns.Msg, fromMeshPod bool) *dns.Msg {
+	reply := new(dns.Msg)
+	reply.SetReply(request)
+	reply.Authoritative = true
 	if len(request.Question) != 1 {
-		answer.Rcode = dns.RcodeFormatError
-		return answer
+		reply.Rcode = dns.RcodeFormatError
+		return reply
 	}
 	question := request.Question[0]
 	name := strings.TrimSuffix(question.Name, ".")
 	var addresses []netip.Addr
 	ok := false
-	if toMesh {
+	if fromMeshPod {
 		addresses, ok = l.directory.Lookup(name)
 	}
 	if !ok {
 		addresses, ok = l.services.lookup(name)
 	}
 	if !ok {
-		answer.Rcode = dns.RcodeNameError
-		return answer
+		reply.Rcode = dns.RcodeNameError
+		return reply
 	}
 	for _, ip := range addresses {
 		if question.Qtype == dns.TypeA && ip.Is4() {
-			answer.Answer = append(answer.Answer, record(question.Name, ip))
+			reply.Answer = append(reply.Answer, newARecord(question.Name, ip))
 		}
 	}
-	return answer
+	return reply
 }
 
-func record(name string, ip netip.Addr) dns.RR {
-	return &dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: ttl}, A: ip.AsSlice()}
+func newARecord(name string, ip netip.Addr) dns.RR {
+	return &dns.A{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: dnsTTLSeconds}, A: ip.AsSlice()}
 }

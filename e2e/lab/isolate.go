@@ -30,7 +30,7 @@ const envWaypoint = "GOWAYPOINT_LAB_WAYPOINT"
 const envArtifacts = "GOWAYPOINT_LAB_ARTIFACTS"
 
 // state is where the inner process keeps everything. /run is its own, in memory.
-const state = "/run/lab"
+const stateDir = "/run/lab"
 
 // Program is a command that a test has in images of its own. It is built in the test's module, with the flags of build.sh, so that it shares what
 // the build cache has of Istio; it may need the machine's C library, see [runner.Libraries].
@@ -40,14 +40,14 @@ type Program struct {
 }
 
 // Path of the program, inside [Main].
-func (p Program) Path() string { return filepath.Join(programs, p.Name) }
+func (p Program) Path() string { return filepath.Join(programsDir, p.Name) }
 
 // Main runs the tests of m inside namespaces of their own and returns the exit
 // code for TestMain. Without root nothing can run: outside CI it says so and
 // passes, in CI (CI=true) it fails. The programs are built before.
 func Main(m interface{ Run() int }, more ...Program) int {
 	if os.Getenv(envInside) != "" {
-		if err := settleIn(); err != nil {
+		if err := setUpNamespaces(); err != nil {
 			fmt.Fprintln(os.Stderr, "lab:", err)
 			return 1
 		}
@@ -60,7 +60,7 @@ func Main(m interface{ Run() int }, more ...Program) int {
 		}
 		return 0
 	}
-	code, err := enter(more)
+	code, err := runInNamespaces(more)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "lab:", err)
 		return 1
@@ -69,13 +69,13 @@ func Main(m interface{ Run() int }, more ...Program) int {
 }
 
 // enter builds what the lab runs and starts this binary again in new namespaces.
-func enter(more []Program) (code int, err error) {
-	programs, err := programsFolder(os.TempDir())
+func runInNamespaces(more []Program) (code int, err error) {
+	programs, err := newBuildDir(os.TempDir())
 	if err != nil {
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, programs.remove()) }()
-	tools, err := build(programs.dir, more)
+	tools, err := buildPrograms(programs.dir, more)
 	if err != nil {
 		return 0, err
 	}
@@ -105,7 +105,7 @@ func enter(more []Program) (code int, err error) {
 
 // build makes the control plane (cached) and the programs of this repository,
 // and returns the folder of the former.
-func build(programs string, more []Program) (tools string, err error) {
+func buildPrograms(programs string, more []Program) (tools string, err error) {
 	find := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/gowaypoint/gowaypoint/e2e") // tests of other modules use the lab as well
 	find.Stderr = os.Stderr
 	found, err := find.Output()
@@ -127,7 +127,7 @@ func build(programs string, more []Program) (tools string, err error) {
 	} else {
 		targets = append(targets, struct{ name, dir, pkg string }{"waypoint", filepath.Dir(e2e), "./cmd/waypoint"})
 	}
-	if real := os.Getenv(ztunnel.Env); real != "" {
+	if real := os.Getenv(ztunnel.BinaryEnvVar); real != "" {
 		if err := os.Symlink(real, filepath.Join(programs, "ztunnel")); err != nil {
 			return "", err
 		}
@@ -152,7 +152,7 @@ func build(programs string, more []Program) (tools string, err error) {
 }
 
 // settleIn prepares the namespaces that enter made.
-func settleIn() error {
+func setUpNamespaces() error {
 	// Nothing that is mounted here may show outside.
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("making mounts private: %w", err)
@@ -163,22 +163,22 @@ func settleIn() error {
 	if err := unix.Mount("tmpfs", "/run", "tmpfs", 0, "mode=0755"); err != nil {
 		return fmt.Errorf("mounting /run: %w", err)
 	}
-	if err := os.MkdirAll(state, 0o755); err != nil {
+	if err := os.MkdirAll(stateDir, 0o755); err != nil {
 		return err
 	}
-	if err := takeOver(os.Getenv(envPrograms)); err != nil {
+	if err := moveProgramsInside(os.Getenv(envPrograms)); err != nil {
 		return err
 	}
 	return nil
 }
 
 // programs is where the inner process has the programs of this repository.
-var programs = filepath.Join(state, "programs")
+var programsDir = filepath.Join(stateDir, "programs")
 
 // takeOver moves the programs into our own /run, so that not even the outer
 // process's sudden end leaves anything behind.
-func takeOver(from string) error {
-	if err := copyFiles(from, programs, 0o755); err != nil {
+func moveProgramsInside(from string) error {
+	if err := copyFiles(from, programsDir, 0o755); err != nil {
 		return err
 	}
 	return os.RemoveAll(from)

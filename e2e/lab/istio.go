@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	node        = "lab-node"
+	nodeName    = "lab-node"
 	istioSystem = "istio-system"
 	istiodPod   = "istiod-lab"
 )
 
 // left out of what istioctl would install: workloads, which run as processes
 // or not at all, and webhooks, since the API server does not reach them.
-var leftOut = map[string]bool{
+var skippedKinds = map[string]bool{
 	"Deployment": true, "DaemonSet": true, "HorizontalPodAutoscaler": true, "PodDisruptionBudget": true,
 	"MutatingWebhookConfiguration": true, "ValidatingWebhookConfiguration": true,
 	"CustomResourceDefinition": true, // applied before, from the same module
@@ -30,7 +30,7 @@ var leftOut = map[string]bool{
 
 // installIstio applies the CRDs and what istioctl generates.
 func (l *Lab) installIstio(ctx context.Context, values []string) error {
-	definitions, err := crds(l.kubernetes.tools)
+	definitions, err := readCRDs(l.kubernetes.toolsDir)
 	if err != nil {
 		return err
 	}
@@ -46,7 +46,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 	if err != nil {
 		return err
 	}
-	objects, err := parse([]byte(text))
+	objects, err := parseManifests([]byte(text))
 	if err != nil {
 		return err
 	}
@@ -54,7 +54,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 		"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"name": istioSystem},
 	}}}
 	for _, o := range objects {
-		if !leftOut[o.GetKind()] {
+		if !skippedKinds[o.GetKind()] {
 			install = append(install, o)
 		}
 	}
@@ -71,7 +71,7 @@ func (l *Lab) installIstio(ctx context.Context, values []string) error {
 			Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "lab"},
 		},
 		Spec: corev1.PodSpec{
-			NodeName:   node,
+			NodeName:   nodeName,
 			Containers: []corev1.Container{{Name: "discovery", Image: "pilot-discovery"}},
 		},
 	}, metav1.CreateOptions{})
@@ -87,11 +87,11 @@ func (l *Lab) StartIstiod(ctx context.Context, settings ...string) error {
 	// As in istiod's Deployment.
 	cmd.Env = append(cmd.Env,
 		"POD_NAME="+istiodPod, "POD_NAMESPACE="+istioSystem, "SERVICE_ACCOUNT=istiod", "REVISION=default",
-		"CLUSTER_ID="+cluster, "PILOT_CERT_PROVIDER=istiod", "PILOT_ENABLE_AMBIENT=true", "PILOT_TRACE_SAMPLING=1",
+		"CLUSTER_ID="+clusterID, "PILOT_CERT_PROVIDER=istiod", "PILOT_ENABLE_AMBIENT=true", "PILOT_TRACE_SAMPLING=1",
 		"PILOT_ENABLE_ANALYSIS=false", "CA_TRUSTED_NODE_ACCOUNTS=istio-system/ztunnel", "PLATFORM=")
 	cmd.Env = append(cmd.Env, settings...)
 	var err error
-	if l.istiod, err = start("istiod", cmd); err != nil {
+	if l.istiod, err = startProcess("istiod", cmd); err != nil {
 		return err
 	}
 	return l.istiod.waitHTTP(http.DefaultClient, "http://127.0.0.1:8080/ready", time.Minute)
@@ -117,7 +117,7 @@ func (l *Lab) Istioctl(ctx context.Context, args ...string) (string, error) {
 }
 
 // meshRoot waits for istiod's root certificate in a namespace.
-func (l *Lab) meshRoot(ctx context.Context, namespace string) (pem []byte, err error) {
+func (l *Lab) waitForRootCert(ctx context.Context, namespace string) (pem []byte, err error) {
 	err = poll(ctx, 30*time.Second, func() error {
 		object, err := l.Kube.CoreV1().ConfigMaps(namespace).Get(ctx, "istio-ca-root-cert", metav1.GetOptions{})
 		if err == nil {

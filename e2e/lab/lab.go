@@ -36,11 +36,11 @@ type Options struct {
 	Images map[string]runner.Image
 	// Captured has programs know nothing of the mesh: the connections that those in ambient pods open are taken into it, as a ztunnel does, those of all
 	// pods reach services by address, and the names of services resolve. It needs iptables. With a real ztunnel the first is so in any case.
-	Captured bool
+	CaptureTraffic bool
 	// Values are settings of the installation, as istioctl's --set takes them.
-	Values []string
+	InstallValues []string
 	// Settings are variables of istiod's environment, as NAME=value.
-	Settings []string
+	IstiodEnv []string
 }
 
 // Lab is a running control plane with one node.
@@ -48,17 +48,17 @@ type Lab struct {
 	Kube   *clientset.Clientset // as system:masters
 	Runner *runner.Runner
 
-	kubernetes *kubernetes
-	istiod     *process
-	manifests  *manifests
-	config     *rest.Config
-	logf       func(string, ...any)
-	stop       context.CancelFunc
-	background sync.WaitGroup // the pod runner
-	ztunnels   ztunnels
-	captured   bool
-	directory  ztun.Directory
-	services   *services
+	kubernetes     *kubeControlPlane
+	istiod         *process
+	manifests      *manifestClient
+	config         *rest.Config
+	logf           func(string, ...any)
+	stop           context.CancelFunc
+	background     sync.WaitGroup // the pod runner
+	ztunnels       ztunnelRegistry
+	captureEnabled bool
+	directory      ztun.Directory
+	services       *serviceCache
 }
 
 // Start is [StartWith] without options.
@@ -74,18 +74,18 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 		return nil, errors.New("lab.Start has to run inside lab.Main")
 	}
 	running, stop := context.WithCancel(context.WithoutCancel(ctx))
-	l := &Lab{logf: logf, stop: stop, captured: options.Captured, kubernetes: &kubernetes{tools: tools}}
+	l := &Lab{logf: logf, stop: stop, captureEnabled: options.CaptureTraffic, kubernetes: &kubeControlPlane{toolsDir: tools}}
 	defer func() {
 		if err != nil {
 			l.Stop()
 		}
 	}()
-	network, err := runner.NewNetwork(subnet)
+	network, err := runner.NewNetwork(podSubnet)
 	if err != nil {
 		return nil, err
 	}
 	began := time.Now()
-	step := func(what string) { logf("%5.1fs %s", time.Since(began).Seconds(), what) }
+	step := func(message string) { logf("%5.1fs %s", time.Since(began).Seconds(), message) }
 
 	if err := l.kubernetes.start(); err != nil {
 		return nil, err
@@ -99,24 +99,24 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 	l.config = config
 	l.Kube, err = clientset.NewForConfig(config)
 	if err == nil {
-		l.manifests, err = newManifests(config)
+		l.manifests, err = newManifestClient(config)
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	l.Runner = &runner.Runner{
-		Client: l.Kube, Node: node, Network: network, Dir: filepath.Join(state, "node"), Logf: logf,
-		Images: images(), Hosts: hosts(), Attach: l.attach,
+		Client: l.Kube, Node: nodeName, Network: network, Dir: filepath.Join(stateDir, "node"), Logf: logf,
+		Images: defaultImages(), Hosts: hostsFileEntries(), Attach: l.enrollPod,
 	}
 	maps.Copy(l.Runner.Images, options.Images)
-	if l.services, err = followServices(running, l.Kube); err != nil {
+	if l.services, err = watchServices(running, l.Kube); err != nil {
 		return nil, err
 	}
 	l.directory.Resolve = l.services.resolve
-	if l.captured {
-		l.Runner.Nameserver = subnet.Addr()
-		l.Runner.Env = []string{"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceIP).Addr().Next().String(), "KUBERNETES_SERVICE_PORT=443"}
+	if l.captureEnabled {
+		l.Runner.Nameserver = podSubnet.Addr()
+		l.Runner.Env = []string{"KUBERNETES_SERVICE_HOST=" + netip.MustParsePrefix(serviceCIDR).Addr().Next().String(), "KUBERNETES_SERVICE_PORT=443"}
 		if err := l.serveDNS(running); err != nil {
 			return nil, err
 		}
@@ -126,22 +126,22 @@ func StartWith(ctx context.Context, options Options, logf func(format string, ar
 			logf("pod runner: %v", err)
 		}
 	})
-	if err := l.installIstio(ctx, options.Values); err != nil {
+	if err := l.installIstio(ctx, options.InstallValues); err != nil {
 		return nil, err
 	}
 	step("Istio's manifests are applied")
-	if err := l.StartIstiod(ctx, options.Settings...); err != nil {
+	if err := l.StartIstiod(ctx, options.IstiodEnv...); err != nil {
 		return nil, err
 	}
 	step("istiod is up")
-	if err := l.followMesh(running); err != nil {
+	if err := l.watchMesh(running); err != nil {
 		return nil, err
 	}
 	return l, nil
 }
 
 // Config is how clients reach the API server, as system:masters. The caller may change it.
-func (l *Lab) Config() *rest.Config { return rest.CopyConfig(l.config) }
+func (l *Lab) RESTConfig() *rest.Config { return rest.CopyConfig(l.config) }
 
 // Stop ends everything and saves the logs if asked to by
 // GOWAYPOINT_LAB_ARTIFACTS.
@@ -153,7 +153,7 @@ func (l *Lab) Stop() {
 	}
 	l.kubernetes.stop()
 	if to := os.Getenv(envArtifacts); to != "" {
-		for name, from := range map[string]string{"control-plane": logs, "pods": filepath.Join(state, "node", "logs")} {
+		for name, from := range map[string]string{"control-plane": logDir, "pods": filepath.Join(stateDir, "node", "logs")} {
 			if err := copyFiles(from, filepath.Join(to, name), 0o644); err != nil {
 				l.logf("saving logs: %v", err)
 			}
@@ -163,7 +163,7 @@ func (l *Lab) Stop() {
 
 // Apply makes objects be as the YAML says (server-side apply).
 func (l *Lab) Apply(ctx context.Context, yaml string) error {
-	objects, err := parse([]byte(yaml))
+	objects, err := parseManifests([]byte(yaml))
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (l *Lab) Apply(ctx context.Context, yaml string) error {
 
 // Delete takes the objects of the YAML away and waits until they are gone.
 func (l *Lab) Delete(ctx context.Context, yaml string) error {
-	objects, err := parse([]byte(yaml))
+	objects, err := parseManifests([]byte(yaml))
 	if err != nil {
 		return err
 	}
@@ -180,18 +180,18 @@ func (l *Lab) Delete(ctx context.Context, yaml string) error {
 }
 
 // IstiodLog returns the end of what istiod has printed.
-func (l *Lab) IstiodLog() string { return l.istiod.tail() }
+func (l *Lab) IstiodLog() string { return l.istiod.logTail() }
 
 // PodLog returns what a pod has printed; also of one that is gone.
 func (l *Lab) PodLog(namespace, name string) (string, error) {
-	data, err := os.ReadFile(l.Runner.Log(namespace, name))
+	data, err := os.ReadFile(l.Runner.LogPath(namespace, name))
 	return string(data), err
 }
 
-func images() map[string]runner.Image {
+func defaultImages() map[string]runner.Image {
 	hello := func(version string) runner.Image {
 		return runner.Image{
-			Files:      map[string]string{"/helloworld": filepath.Join(programs, "helloworld")},
+			Files:      map[string]string{"/helloworld": filepath.Join(programsDir, "helloworld")},
 			Entrypoint: []string{"/helloworld"}, Env: []string{"SERVICE_VERSION=" + version},
 		}
 	}
@@ -202,22 +202,22 @@ func images() map[string]runner.Image {
 		"mccutchen/go-httpbin:2.18.3": {Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"}},
 		"curlimages/curl:8.17.0":      hello(""),
 		"gowaypoint/waypoint:0.1.0": {
-			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},
+			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			Entrypoint: []string{agent}, PullTime: 2 * time.Second, // The guide must wait for the pod.
 		},
 		SlowWaypointImage: {
-			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},
+			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			Entrypoint: []string{agent}, PullTime: 3 * time.Second,
 		},
 		WaypointImage: {
-			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},
+			Files:      map[string]string{agent: filepath.Join(programsDir, "waypoint")},
 			Entrypoint: []string{agent},
 		},
 	}
 }
 
 // hosts stands in for DNS: istiod is the only name that pods look up.
-func hosts() string {
+func hostsFileEntries() string {
 	return fmt.Sprintf("%s istiod.istio-system.svc istiod.istio-system.svc.cluster.local istiod.istio-system\n", nodeIP)
 }
 

@@ -24,7 +24,7 @@ func TestWaypoint(t *testing.T) {
 	s := &scenario{Lab: l}
 	defer func() {
 		if t.Failed() {
-			s.explain(t)
+			s.logDiagnostics(t)
 		}
 	}()
 
@@ -33,47 +33,47 @@ func TestWaypoint(t *testing.T) {
 		run  func(context.Context, *testing.T)
 	}
 	for _, step := range []step{
-		{"an ambient namespace with helloworld v1 and v2", s.deploysHelloworld},
-		{"pods of the mesh answer over HBONE", s.reachesPodsDirectly},
-		{"tools look into pods through the API server", s.looksIntoPods},
-		{"istioctl waypoint apply makes a waypoint", s.appliesWaypoint},
-		{"the proxyImage annotation swaps the proxy", s.swapsImage},
+		{"an ambient namespace with helloworld v1 and v2", s.deployHelloworld},
+		{"pods of the mesh answer over HBONE", s.testDirectHBONE},
+		{"tools look into pods through the API server", s.testKubeletAPI},
+		{"istioctl waypoint apply makes a waypoint", s.applyWaypoint},
+		{"the proxyImage annotation swaps the proxy", s.swapProxyImage},
 	} {
 		if !t.Run(step.name, func(t *testing.T) { step.run(ctx, t) }) {
 			return
 		}
 	}
-	defer s.tunnels.Close()
+	defer s.clientTunnels.Close()
 	for _, step := range []step{
-		{"istioctl sees the proxy in sync", s.isInSync},
-		{"istioctl shows its configuration", s.showsItsConfiguration},
-		{"istioctl shows its policies", s.showsPolicies},
-		{"pilot-agent request works in the pod", s.answersPilotAgentRequest},
-		{"without a policy everything passes", s.passesEverything},
-		{"a pod address through the waypoint", s.reachesPodsThroughWaypoint},
-		{"an HTTPRoute steers requests", s.routes},
-		{"a GET-only policy on the service", s.enforcesServicePolicy},
-		{"a GET-only policy on the waypoint", s.enforcesGatewayPolicy},
-		{"a policy on a service account", s.enforcesPrincipal},
-		{"Istio's task about WebAssembly plugins", s.runsPlugins},
-		{"waypoint conformance finds that it does as it is told", s.conforms},
-		{"WebSocket messages pass", s.echoesWebSocket},
-		{"gRPC calls pass, and are denied in its own terms", s.callsGRPC},
-		{"TCP passes, and a policy ends what it forbids", s.echoesTCP},
-		{"Prometheus finds Istio's metrics", s.countsRequests},
-		{"nothing of the configuration is without effect", s.honoursAll},
-		{"policies and endpoints change while requests flow", s.changesUnderLoad},
-		{"istiod dies and comes back", s.survivesIstiod},
-		{"the waypoint crashes and is restarted", s.restarts},
-		{"the waypoint is replaced while requests flow", s.rollsOut},
-		{"certificates rotate while requests flow", s.rotatesCertificates},
-		{"the access logs tell of no error", s.answersNoErrors},
-		{"a service account gets a waypoint of its own", s.givesAnAccountItsOwn},
-		{"no order of commands lets a forbidden request through", s.opensNoDoor},
+		{"istioctl sees the proxy in sync", s.testProxyStatus},
+		{"istioctl shows its configuration", s.testProxyConfigCommands},
+		{"istioctl shows its policies", s.testAuthzCheckCommand},
+		{"pilot-agent request works in the pod", s.testPilotAgentRequest},
+		{"without a policy everything passes", s.testAllowedWithoutPolicy},
+		{"a pod address through the waypoint", s.testPodAddressViaWaypoint},
+		{"an HTTPRoute steers requests", s.testHTTPRoute},
+		{"a GET-only policy on the service", s.testServicePolicy},
+		{"a GET-only policy on the waypoint", s.testGatewayPolicy},
+		{"a policy on a service account", s.testPrincipalPolicy},
+		{"Istio's task about WebAssembly plugins", s.testWasmPlugins},
+		{"waypoint conformance finds that it does as it is told", s.testConformanceCommand},
+		{"WebSocket messages pass", s.testWebSocket},
+		{"gRPC calls pass, and are denied in its own terms", s.testGRPC},
+		{"TCP passes, and a policy ends what it forbids", s.testTCP},
+		{"Prometheus finds Istio's metrics", s.testIstioMetrics},
+		{"nothing of the configuration is without effect", s.testAllConfigIsSupported},
+		{"policies and endpoints change while requests flow", s.testConfigChangesUnderLoad},
+		{"istiod dies and comes back", s.testIstiodOutage},
+		{"the waypoint crashes and is restarted", s.testWaypointCrash},
+		{"the waypoint is replaced while requests flow", s.testRollingRestart},
+		{"certificates rotate while requests flow", s.testCertificateRotation},
+		{"the access logs tell of no error", s.testAccessLogsHaveNoErrors},
+		{"a service account gets a waypoint of its own", s.testServiceAccountWaypoint},
+		{"no order of commands lets a forbidden request through", s.testNoCommandOrderBypassesPolicy},
 		{"the commands operate a waypoint whose pods start slowly or fail", s.operatesWaypoint},
-		{"the API server takes what the chart makes", s.takesTheChart},
-		{"docs/getting-started/kubernetes.md does what it says", s.followsThePage},
-		{"a service spans two networks", s.spansNetworks},
+		{"the API server takes what the chart makes", s.testChartIsAccepted},
+		{"docs/getting-started/kubernetes.md does what it says", s.testGettingStartedGuide},
+		{"a service spans two networks", s.testMultiNetworkService},
 	} {
 		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })
 	}

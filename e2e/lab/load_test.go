@@ -13,12 +13,12 @@ import (
 )
 
 // calm is the load of steps in which the machine has other things to do.
-const calm = 300
+const lightLoadRate = 300
 
 // load is GET requests that go on while something else happens, at a steady
 // rate: most of them over connections that are kept, each eighth worker with a
 // tunnel for every request. Every one of them has to succeed.
-type load struct {
+type backgroundLoad struct {
 	stop    context.CancelFunc
 	workers sync.WaitGroup
 	path    string
@@ -27,7 +27,7 @@ type load struct {
 
 	mu       sync.Mutex
 	sent     int
-	late     int // due, and nobody was free to send it
+	skipped  int // due, and nobody was free to send it
 	slowest  time.Duration
 	failures []string
 }
@@ -36,19 +36,19 @@ type load struct {
 const loadWorkers = 48
 
 // startLoad sends rate requests each second.
-func startLoad(t *testing.T, from Tunnels, vip string, rate int) *load {
-	return startLoadOn(t, from, vip, "/hello", rate)
+func startLoad(t *testing.T, from MeshClient, vip string, rate int) *backgroundLoad {
+	return startLoadOnPath(t, from, vip, "/hello", rate)
 }
 
-func startLoadOn(t *testing.T, from Tunnels, vip, path string, rate int) *load {
+func startLoadOnPath(t *testing.T, from MeshClient, vip, path string, rate int) *backgroundLoad {
 	ctx, stop := context.WithCancel(context.Background())
-	l := &load{stop: stop, path: path, rate: rate, began: time.Now()}
+	l := &backgroundLoad{stop: stop, path: path, rate: rate, began: time.Now()}
 	t.Cleanup(func() { // also when the step has failed half-way
 		stop()
 		l.workers.Wait()
 	})
 	due := make(chan struct{}, loadWorkers)
-	l.workers.Go(func() { l.clock(ctx, due) })
+	l.workers.Go(func() { l.schedule(ctx, due) })
 	// A connection that is used rarely may say nothing while a waypoint drains, and get a request just before that ends. Nobody can save it.
 	kept := rate > loadWorkers
 	for i := range loadWorkers {
@@ -56,7 +56,7 @@ func startLoadOn(t *testing.T, from Tunnels, vip, path string, rate int) *load {
 		l.workers.Go(func() {
 			defer client.CloseIdleConnections()
 			for range due {
-				l.one(client)
+				l.sendOne(client)
 			}
 		})
 	}
@@ -65,22 +65,22 @@ func startLoadOn(t *testing.T, from Tunnels, vip, path string, rate int) *load {
 
 // clock says when a request is due, until ctx ends. What is late is not made
 // up for: the machine is too slow for this rate then, and check says so.
-func (l *load) clock(ctx context.Context, due chan<- struct{}) {
+func (l *backgroundLoad) schedule(ctx context.Context, due chan<- struct{}) {
 	defer close(due)
 	tick := time.NewTicker(5 * time.Millisecond)
 	defer tick.Stop()
-	asked := 0
+	scheduled := 0
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			for ; asked < int(now.Sub(l.began).Seconds()*float64(l.rate)); asked++ {
+			for ; scheduled < int(now.Sub(l.began).Seconds()*float64(l.rate)); scheduled++ {
 				select {
 				case due <- struct{}{}:
 				default:
 					l.mu.Lock()
-					l.late++
+					l.skipped++
 					l.mu.Unlock()
 				}
 			}
@@ -88,7 +88,7 @@ func (l *load) clock(ctx context.Context, due chan<- struct{}) {
 	}
 }
 
-func (l *load) one(client *http.Client) {
+func (l *backgroundLoad) sendOne(client *http.Client) {
 	began := time.Now()
 	a := sendTo(client, http.MethodGet, l.path)
 	l.mu.Lock()
@@ -103,14 +103,14 @@ func (l *load) one(client *http.Client) {
 // check ends the load and fails the test if a single request has failed, or if
 // the machine could not send as much as a quarter of what was asked for: then
 // nothing has been shown.
-func (l *load) check(t *testing.T) {
+func (l *backgroundLoad) stopAndCheck(t *testing.T) {
 	t.Helper()
 	l.stop()
 	l.workers.Wait()
 	took := time.Since(l.began).Seconds()
 	rate := float64(l.sent) / took
 	t.Logf("%s: %d requests in %.1f s, %.0f/s of %d/s asked for (%d left out), slowest %v, %d failed",
-		l.path, l.sent, took, rate, l.rate, l.late, l.slowest.Round(time.Millisecond), len(l.failures))
+		l.path, l.sent, took, rate, l.rate, l.skipped, l.slowest.Round(time.Millisecond), len(l.failures))
 	if n := len(l.failures); n > 0 {
 		t.Errorf("%d of %d requests have failed; the first: %s", n, l.sent, strings.Join(l.failures[:min(n, 5)], "\n"))
 	}

@@ -24,12 +24,12 @@ import (
 )
 
 // manifests applies and deletes YAML, as kubectl does.
-type manifests struct {
+type manifestClient struct {
 	client dynamic.Interface
 	mapper *restmapper.DeferredDiscoveryRESTMapper
 }
 
-func newManifests(config *rest.Config) (*manifests, error) {
+func newManifestClient(config *rest.Config) (*manifestClient, error) {
 	client, err := dynamic.NewForConfig(config)
 	if err != nil {
 		return nil, err
@@ -38,11 +38,11 @@ func newManifests(config *rest.Config) (*manifests, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &manifests{client, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(plain.Discovery()))}, nil
+	return &manifestClient{client, restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(plain.Discovery()))}, nil
 }
 
 // parse splits a YAML stream into objects; empty documents are left out.
-func parse(text []byte) ([]*unstructured.Unstructured, error) {
+func parseManifests(text []byte) ([]*unstructured.Unstructured, error) {
 	var objects []*unstructured.Unstructured
 	decoder := utilyaml.NewYAMLOrJSONDecoder(bytes.NewReader(text), 4096)
 	for {
@@ -62,7 +62,7 @@ func parse(text []byte) ([]*unstructured.Unstructured, error) {
 
 // resource finds the API of an object. A kind that has just been defined takes
 // the API server a moment to serve.
-func (m *manifests) resource(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
+func (m *manifestClient) resource(ctx context.Context, o *unstructured.Unstructured) (dynamic.ResourceInterface, error) {
 	kind := o.GroupVersionKind()
 	var mapping *meta.RESTMapping
 	if err := poll(ctx, 15*time.Second, func() (err error) {
@@ -84,7 +84,7 @@ func (m *manifests) resource(ctx context.Context, o *unstructured.Unstructured) 
 }
 
 // apply makes the objects be as they are written (server-side apply).
-func (m *manifests) apply(ctx context.Context, objects ...*unstructured.Unstructured) error {
+func (m *manifestClient) apply(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
 		resource, err := m.resource(ctx, o)
 		if err == nil {
@@ -101,7 +101,7 @@ func (m *manifests) apply(ctx context.Context, objects ...*unstructured.Unstruct
 }
 
 // delete takes the objects away and waits until they are gone.
-func (m *manifests) delete(ctx context.Context, objects ...*unstructured.Unstructured) error {
+func (m *manifestClient) delete(ctx context.Context, objects ...*unstructured.Unstructured) error {
 	for _, o := range objects {
 		resource, err := m.resource(ctx, o)
 		if err == nil {
@@ -123,7 +123,7 @@ func (m *manifests) delete(ctx context.Context, objects ...*unstructured.Unstruc
 }
 
 // crds reads the definitions that build.sh has put beside the tools.
-func crds(tools string) ([]*unstructured.Unstructured, error) {
+func readCRDs(tools string) ([]*unstructured.Unstructured, error) {
 	files, err := filepath.Glob(filepath.Join(tools, "crds", "*.yaml"))
 	if err != nil {
 		return nil, err
@@ -135,7 +135,7 @@ func crds(tools string) ([]*unstructured.Unstructured, error) {
 		if err != nil {
 			return nil, err
 		}
-		objects, err := parse(text)
+		objects, err := parseManifests(text)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", file, err)
 		}

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-func TestParse(t *testing.T) {
-	objects, err := parse([]byte(`
+func TestParseManifests(t *testing.T) {
+	objects, err := parseManifests([]byte(`
 # only a comment
 ---
 apiVersion: v1
@@ -23,7 +23,7 @@ metadata: {name: b, namespace: a}
 	if err != nil || len(objects) != 2 || objects[0].GetName() != "a" || objects[1].GetNamespace() != "a" {
 		t.Errorf("parsed %v, %v", objects, err)
 	}
-	if _, err := parse([]byte("kind: [")); err == nil {
+	if _, err := parseManifests([]byte("kind: [")); err == nil {
 		t.Error("broken YAML was parsed")
 	}
 }

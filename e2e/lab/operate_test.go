@@ -34,19 +34,19 @@ subjects: [{kind: User, name: viewer}]
 `
 
 // operator runs commands against the namespace "store".
-type operator struct {
+type commandRunner struct {
 	*scenario
-	tunnels Tunnels
+	tunnels MeshClient
 	vip     string
 }
 
 // run runs a shell command, and checks its exit code and that its output
 // contains each of the texts.
-func (o *operator) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
+func (o *commandRunner) run(ctx context.Context, t *testing.T, command, exitCode string, texts ...string) string {
 	t.Helper()
 	began := time.Now()
 	out, _ := o.Shell(ctx, command+`; echo "exit code $?."`) // The last line has the result.
-	t.Logf("%.1fs %s\n%s", time.Since(began).Seconds(), command, last(out, 1500))
+	t.Logf("%.1fs %s\n%s", time.Since(began).Seconds(), command, lastBytes(out, 1500))
 	for _, want := range append(texts, "exit code "+exitCode+".") {
 		if !strings.Contains(out, want) {
 			t.Errorf("%s: the output does not contain %q", command, want)
@@ -67,7 +67,7 @@ func (s *scenario) operatesWaypoint(ctx context.Context, t *testing.T) {
 		t.Fatal(err)
 	}
 	s.apply(ctx, t, strings.Join(rendered.Manifests, "\n---\n"))
-	o := &operator{scenario: s}
+	o := &commandRunner{scenario: s}
 	for line := range strings.Lines(rendered.Notes) {
 		if strings.HasPrefix(line, "    ") {
 			o.run(ctx, t, strings.TrimSpace(line), "0")
@@ -84,7 +84,7 @@ func (s *scenario) operatesWaypoint(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.tunnels, err = s.Led(ctx, "store", clients[0].Name); err != nil {
+	if o.tunnels, err = s.RoutedClient(ctx, "store", clients[0].Name); err != nil {
 		t.Fatal(err)
 	}
 	defer o.tunnels.Close()
@@ -93,12 +93,12 @@ func (s *scenario) operatesWaypoint(ctx context.Context, t *testing.T) {
 	}
 	s.waitStatus(t, o.tunnels.HTTP(o.vip, false), http.MethodPost, http.StatusForbidden)
 
-	t.Run("status", func(t *testing.T) { o.checksStatus(ctx, t) })
-	t.Run("top, tap and dashboard", func(t *testing.T) { o.observesAllReplicas(ctx, t) })
-	t.Run("apply and canary", func(t *testing.T) { o.rollsOutSafely(ctx, t) })
+	t.Run("status", func(t *testing.T) { o.testStatusCommand(ctx, t) })
+	t.Run("top, tap and dashboard", func(t *testing.T) { o.testCommandsCoverAllReplicas(ctx, t) })
+	t.Run("apply and canary", func(t *testing.T) { o.testApplyAndCanary(ctx, t) })
 }
 
-func (o *operator) checksStatus(ctx context.Context, t *testing.T) {
+func (o *commandRunner) testStatusCommand(ctx context.Context, t *testing.T) {
 	out := o.run(ctx, t, "waypoint status -n store", "0", "ready pods: 2 of 2", "running image: "+SlowWaypointImage,
 		"Service store uses the waypoint", "policy no-post applies to gateway waypoint")
 	for _, text := range []string{"runs gowaypoint", "is connected to istiod", "valid until", "rejected no configuration"} {
@@ -114,8 +114,8 @@ func (o *operator) checksStatus(ctx context.Context, t *testing.T) {
 
 // background starts a command that runs until it is stopped. It returns a
 // function that waits for a pattern in the output, and one that stops it.
-func (o *operator) background(ctx context.Context, t *testing.T, name, args string) (func(string) []string, func()) {
-	file := filepath.Join(state, name+".out")
+func (o *commandRunner) startBackground(ctx context.Context, t *testing.T, name, args string) (func(string) []string, func()) {
+	file := filepath.Join(stateDir, name+".out")
 	pid, err := o.Shell(ctx, "waypoint "+name+" -n store "+args+" >"+file+" 2>&1 & echo $!")
 	if err != nil {
 		t.Fatal(err)
@@ -130,7 +130,7 @@ func (o *operator) background(ctx context.Context, t *testing.T, name, args stri
 			}
 			return nil
 		}) != nil {
-			t.Fatalf("waypoint %s did not print %s:\n%s", name, pattern, last(out, 3000))
+			t.Fatalf("waypoint %s did not print %s:\n%s", name, pattern, lastBytes(out, 3000))
 		}
 		return re.FindStringSubmatch(out)
 	}
@@ -138,14 +138,14 @@ func (o *operator) background(ctx context.Context, t *testing.T, name, args stri
 	return await, stop
 }
 
-func (o *operator) observesAllReplicas(ctx context.Context, t *testing.T) {
+func (o *commandRunner) testCommandsCoverAllReplicas(ctx context.Context, t *testing.T) {
 	o.run(ctx, t, "waypoint top -n store --once --kubectl kubectl,--as,viewer", "255",
 		"missing permission to create pods/portforward")
 	o.run(ctx, t, "waypoint tap -n store --kubectl kubectl,--as,nobody", "255", "missing permission to list pods")
 
-	awaitTop, stopTop := o.background(ctx, t, "top", "--json --interval 500ms")
-	awaitTap, stopTap := o.background(ctx, t, "tap", "--json --service store")
-	awaitDashboard, stopDashboard := o.background(ctx, t, "dashboard", "--listen 127.0.0.1:0")
+	awaitTop, stopTop := o.startBackground(ctx, t, "top", "--json --interval 500ms")
+	awaitTap, stopTap := o.startBackground(ctx, t, "tap", "--json --service store")
+	awaitDashboard, stopDashboard := o.startBackground(ctx, t, "dashboard", "--listen 127.0.0.1:0")
 	defer func() {
 		stopTop()
 		stopTap()
@@ -190,13 +190,13 @@ func (o *operator) observesAllReplicas(ctx context.Context, t *testing.T) {
 		"certs": "sa/waypoint", "stats/prometheus": `istio_requests_total{replica="waypoint-`,
 	} {
 		if body := httpGet(t, dashboard+path); !strings.Contains(body, want) {
-			t.Errorf("the dashboard's /%s does not contain %q:\n%s", path, want, last(body, 1000))
+			t.Errorf("the dashboard's /%s does not contain %q:\n%s", path, want, lastBytes(body, 1000))
 		}
 	}
 }
 
 func readOutput(command string) string {
-	out, _ := os.ReadFile(filepath.Join(state, command+".out")) // The shell may not have created it yet.
+	out, _ := os.ReadFile(filepath.Join(stateDir, command+".out")) // The shell may not have created it yet.
 	return string(out)
 }
 
@@ -228,7 +228,7 @@ func countDenied(text string) (denied int) {
 	}
 }
 
-func (o *operator) rollsOutSafely(ctx context.Context, t *testing.T) {
+func (o *commandRunner) testApplyAndCanary(ctx context.Context, t *testing.T) {
 	const flags = " --service-account default -n store --yes"
 	load := startLoad(t, o.tunnels, o.vip, 40) // At this rate, each request opens a connection.
 	const missing = " --image gowaypoint.lab/waypoint:missing"
@@ -249,5 +249,5 @@ func (o *operator) rollsOutSafely(ctx context.Context, t *testing.T) {
 	o.run(ctx, t, "until kubectl get pods -n store | grep ImagePullBackOff; do sleep 0.2; done", "0")
 	o.run(ctx, t, "waypoint status -n store default-waypoint", "1", "ready pods: 1 of 1", "waypoint:missing is not complete")
 	o.run(ctx, t, "waypoint canary 0%"+flags, "0", "waypoint store/waypoint is ready")
-	load.check(t)
+	load.stopAndCheck(t)
 }

@@ -14,22 +14,22 @@ import (
 // process is a part of the control plane that runs; what it prints goes to a
 // file.
 type process struct {
-	name string
-	log  string
-	cmd  *exec.Cmd
-	done chan struct{}
+	name    string
+	logFile string
+	cmd     *exec.Cmd
+	done    chan struct{}
 }
 
 // logs is where all processes of the control plane write.
-var logs = filepath.Join(state, "logs")
+var logDir = filepath.Join(stateDir, "logs")
 
 // start runs a program. Its log is continued when it is started again.
-func start(name string, cmd *exec.Cmd) (*process, error) {
-	p := &process{name: name, log: filepath.Join(logs, name+".log"), cmd: cmd, done: make(chan struct{})}
-	if err := os.MkdirAll(logs, 0o755); err != nil {
+func startProcess(name string, cmd *exec.Cmd) (*process, error) {
+	p := &process{name: name, logFile: filepath.Join(logDir, name+".log"), cmd: cmd, done: make(chan struct{})}
+	if err := os.MkdirAll(logDir, 0o755); err != nil {
 		return nil, err
 	}
-	out, err := os.OpenFile(p.log, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	out, err := os.OpenFile(p.logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
 		return nil, err
 	}
@@ -68,39 +68,39 @@ func (p *process) stop() {
 func (p *process) waitHTTP(client *http.Client, url string, limit time.Duration) error {
 	deadline := time.Now().Add(limit)
 	for {
-		err := get(client, url)
+		err := checkHTTPOK(client, url)
 		if err == nil {
 			return nil
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("%s is not ready after %v: %w (log: %s)", p.name, limit, err, p.tail())
+			return fmt.Errorf("%s is not ready after %v: %w (log: %s)", p.name, limit, err, p.logTail())
 		}
 		select {
 		case <-p.done:
-			return fmt.Errorf("%s has ended: %s", p.name, p.tail())
+			return fmt.Errorf("%s has ended: %s", p.name, p.logTail())
 		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }
 
-func get(client *http.Client, url string) error {
-	answer, err := client.Get(url)
+func checkHTTPOK(client *http.Client, url string) error {
+	resp, err := client.Get(url)
 	if err != nil {
 		return err
 	}
-	if err := answer.Body.Close(); err != nil {
+	if err := resp.Body.Close(); err != nil {
 		return err
 	}
-	if answer.StatusCode != http.StatusOK {
-		return errors.New(answer.Status)
+	if resp.StatusCode != http.StatusOK {
+		return errors.New(resp.Status)
 	}
 	return nil
 }
 
 // tail returns the last lines of the log.
-func (p *process) tail() string { return tail(p.log, 3000) }
+func (p *process) logTail() string { return readFileTail(p.logFile, 3000) }
 
-func tail(file string, n int) string {
+func readFileTail(file string, n int) string {
 	data, err := os.ReadFile(file)
 	if err != nil {
 		return err.Error()

@@ -22,8 +22,8 @@ import (
 
 // Steps with what is not plain HTTP/1.1 request and answer.
 
-func (s *scenario) echoesWebSocket(ctx context.Context, t *testing.T) {
-	conn, err := s.tunnels.Connect(ctx, s.vip)
+func (s *scenario) testWebSocket(ctx context.Context, t *testing.T) {
+	conn, err := s.clientTunnels.Connect(ctx, s.httpVIP)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,10 +47,10 @@ func (s *scenario) echoesWebSocket(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (s *scenario) callsGRPC(ctx context.Context, t *testing.T) {
+func (s *scenario) testGRPC(ctx context.Context, t *testing.T) {
 	conn, err := grpc.NewClient("passthrough:///helloworld.default.svc.cluster.local:5002",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.tunnels.Connect(ctx, s.grpc) }))
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return s.clientTunnels.Connect(ctx, s.grpcVIP) }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,9 +59,9 @@ func (s *scenario) callsGRPC(ctx context.Context, t *testing.T) {
 	call := func() error {
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		defer cancel()
-		answer, err := client.Check(ctx, &healthv1.HealthCheckRequest{})
-		if err == nil && answer.Status != healthv1.HealthCheckResponse_SERVING {
-			err = errors.New(answer.Status.String())
+		resp, err := client.Check(ctx, &healthv1.HealthCheckRequest{})
+		if err == nil && resp.Status != healthv1.HealthCheckResponse_SERVING {
+			err = errors.New(resp.Status.String())
 		}
 		return err
 	}
@@ -77,29 +77,29 @@ func (s *scenario) callsGRPC(ctx context.Context, t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyForNow(ctx, t, getOnly) // gRPC is POST
+	s.applyForStep(ctx, t, getOnlyPolicy) // gRPC is POST
 	eventually(t, 30*time.Second, func() error {
 		if err := call(); status.Code(err) != codes.PermissionDenied || status.Convert(err).Message() != "RBAC: access denied" {
 			return fmt.Errorf("%w, want PermissionDenied", err)
 		}
 		return nil
 	})
-	s.remove(ctx, t, getOnly)
+	s.remove(ctx, t, getOnlyPolicy)
 	eventually(t, 30*time.Second, call)
 }
 
 // echoesTCP opens connections before and after a policy that allows one
 // principal, and expects the other one's to be closed by it.
-func (s *scenario) echoesTCP(ctx context.Context, t *testing.T) {
-	other, err := s.Via(ctx, namespace, s.other, waypoint)
+func (s *scenario) testTCP(ctx context.Context, t *testing.T) {
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	open := func(from Tunnels) net.Conn {
-		conn, err := from.Connect(ctx, s.tcp)
+	open := func(from MeshClient) net.Conn {
+		conn, err := from.Connect(ctx, s.tcpVIP)
 		if err == nil {
-			err = echo(conn)
+			err = checkEcho(conn)
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -107,11 +107,11 @@ func (s *scenario) echoesTCP(ctx context.Context, t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		return conn
 	}
-	allowed, forbidden := open(s.tunnels), open(other)
+	allowed, forbidden := open(s.clientTunnels), open(other)
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyForNow(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.vip, false), http.MethodGet, http.StatusForbidden)
+	s.applyForStep(ctx, t, policy)
+	s.waitStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusForbidden)
 	ended := make(chan error, 1)
 	go func() {
 		_, err := forbidden.Read(make([]byte, 1))
@@ -125,19 +125,19 @@ func (s *scenario) echoesTCP(ctx context.Context, t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("a connection goes on that the policy forbids")
 	}
-	if conn, err := other.Connect(ctx, s.tcp); err == nil && echo(conn) == nil {
+	if conn, err := other.Connect(ctx, s.tcpVIP); err == nil && checkEcho(conn) == nil {
 		t.Error("a connection was opened that the policy forbids")
 	}
-	if err := echo(allowed); err != nil {
+	if err := checkEcho(allowed); err != nil {
 		t.Errorf("the connection of the principal that is allowed: %v", err)
 	}
 	s.remove(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.vip, false), http.MethodGet, http.StatusOK)
+	s.waitStatus(t, other.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 	open(other)
 }
 
 // echo sends a line and waits for it to come back, for a while.
-func echo(conn net.Conn) error {
+func checkEcho(conn net.Conn) error {
 	tooLong := time.AfterFunc(10*time.Second, func() { _ = conn.Close() })
 	defer tooLong.Stop()
 	const line = "to and fro\n"

@@ -19,20 +19,20 @@ import (
 )
 
 // methods are those that the GET-only policy is tried with: GET, and what it forbids.
-var methods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
+var testedMethods = []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodHead}
 
 // scenario is what the steps hand on to each other.
 type scenario struct {
 	*Lab
-	hello         []corev1.Pod // v1 and v2
-	client, other string       // pods to send from, each with a service account of its name
-	vip           string       // of helloworld, with the HTTP port
-	tcp, grpc     string       // of helloworld, with its other ports
-	tunnels       Tunnels      // from client through the waypoint
+	helloPods           []corev1.Pod // v1 and v2
+	clientPod, otherPod string       // pods to send from, each with a service account of its name
+	httpVIP             string       // of helloworld, with the HTTP port
+	tcpVIP, grpcVIP     string       // of helloworld, with its other ports
+	clientTunnels       MeshClient   // from client through the waypoint
 }
 
 // deployment writes a Deployment of one replica with a service account of its own.
-func deployment(name, app, version, image string, args ...string) string {
+func deploymentYAML(name, app, version, image string, args ...string) string {
 	probe := "readinessProbe: {httpGet: {path: /hello, port: 5000}, periodSeconds: 1}"
 	if len(args) > 0 {
 		probe = ""
@@ -75,7 +75,7 @@ spec:
 }
 
 // getOnly is the policy that most steps try.
-var getOnly = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", getRule)
+var getOnlyPolicy = policyYAML("get-only", "{kind: Service, group: '', name: helloworld}", getRule)
 
 const getRule = `{to: [{operation: {methods: [GET]}}]}`
 
@@ -88,7 +88,7 @@ func (s *scenario) apply(ctx context.Context, t *testing.T, yaml string) {
 
 // applyForNow applies YAML that is gone when the step is over, if it has not
 // been removed before.
-func (s *scenario) applyForNow(ctx context.Context, t *testing.T, yaml string) {
+func (s *scenario) applyForStep(ctx context.Context, t *testing.T, yaml string) {
 	t.Helper()
 	t.Cleanup(func() { s.remove(ctx, t, yaml) })
 	s.apply(ctx, t, yaml)
@@ -111,7 +111,7 @@ func eventually(t *testing.T, limit time.Duration, f func() error) {
 
 func (s *scenario) waitReady(ctx context.Context, t *testing.T, selector string, n int) []corev1.Pod {
 	t.Helper()
-	pods, err := s.WaitReady(ctx, namespace, selector, n, 90*time.Second)
+	pods, err := s.WaitReady(ctx, testNamespace, selector, n, 90*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func (s *scenario) waitReady(ctx context.Context, t *testing.T, selector string,
 func (s *scenario) waitReplaced(ctx context.Context, t *testing.T, old string) {
 	t.Helper()
 	eventually(t, 2*time.Minute, func() error {
-		pods, err := s.WaitReady(ctx, namespace, waypointPods, 1, 0)
+		pods, err := s.WaitReady(ctx, testNamespace, waypointPodSelector, 1, 0)
 		if err == nil && pods[0].Name == old {
 			err = fmt.Errorf("pod %s has not been replaced", old)
 		}
@@ -134,34 +134,34 @@ func (s *scenario) waitReplaced(ctx context.Context, t *testing.T, old string) {
 func (s *scenario) connect(ctx context.Context, t *testing.T) {
 	t.Helper()
 	var err error
-	if s.tunnels, err = s.Via(ctx, namespace, s.client, waypoint); err != nil {
+	if s.clientTunnels, err = s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, waypointName); err != nil {
 		t.Fatal(err)
 	}
-	s.waitStatus(t, s.tunnels.HTTP(s.vip, false), http.MethodGet, http.StatusOK)
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodGet, http.StatusOK)
 }
 
 func (s *scenario) annotateGateway(ctx context.Context, t *testing.T, key, value string) {
 	t.Helper()
-	resource, err := s.manifests.resource(ctx, object("Gateway", waypoint))
+	resource, err := s.manifests.resource(ctx, objectRef("Gateway", waypointName))
 	if err != nil {
 		t.Fatal(err)
 	}
-	patch := fmt.Appendf(nil, annotationPatch, key, value)
-	if _, err := resource.Patch(ctx, waypoint, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+	patch := fmt.Appendf(nil, annotationPatchFormat, key, value)
+	if _, err := resource.Patch(ctx, waypointName, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func object(kind, name string) *unstructured.Unstructured {
+func objectRef(kind, name string) *unstructured.Unstructured {
 	version := map[string]string{"Gateway": "gateway.networking.k8s.io/v1", "Service": "v1"}[kind]
 	return &unstructured.Unstructured{Object: map[string]any{
-		"apiVersion": version, "kind": kind, "metadata": map[string]any{"name": name, "namespace": namespace},
+		"apiVersion": version, "kind": kind, "metadata": map[string]any{"name": name, "namespace": testNamespace},
 	}}
 }
 
 // condition is nil if the condition of the object is True.
-func (s *scenario) condition(ctx context.Context, kind, name, condition string) error {
-	resource, err := s.manifests.resource(ctx, object(kind, name))
+func (s *scenario) checkCondition(ctx context.Context, kind, name, condition string) error {
+	resource, err := s.manifests.resource(ctx, objectRef(kind, name))
 	if err != nil {
 		return err
 	}
@@ -182,15 +182,15 @@ func (s *scenario) condition(ctx context.Context, kind, name, condition string) 
 }
 
 // answer is what came back for a request.
-type answer struct {
-	status  int
-	version string // of helloworld, if it answered
-	body    string
-	kept    bool // the connection had been used before
-	err     error
+type helloResponse struct {
+	status     int
+	version    string // of helloworld, if it answered
+	body       string
+	connReused bool // the connection had been used before
+	err        error
 }
 
-func (a answer) String() string {
+func (a helloResponse) String() string {
 	if a.err != nil {
 		return a.err.Error()
 	}
@@ -199,14 +199,14 @@ func (a answer) String() string {
 
 // send makes one request to helloworld; its URL names the service as a client
 // in the mesh would. Headers are names and values in turn.
-func send(client *http.Client, method string, headers ...string) answer {
+func sendHello(client *http.Client, method string, headers ...string) helloResponse {
 	return sendTo(client, method, "/hello", headers...)
 }
 
-func sendTo(client *http.Client, method, path string, headers ...string) answer {
+func sendTo(client *http.Client, method, path string, headers ...string) helloResponse {
 	r, err := http.NewRequest(method, "http://helloworld.default.svc.cluster.local:5000"+path, nil)
 	if err != nil {
-		return answer{err: err}
+		return helloResponse{err: err}
 	}
 	for i := 0; i+1 < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
@@ -217,20 +217,20 @@ func sendTo(client *http.Client, method, path string, headers ...string) answer 
 	}))
 	response, err := client.Do(r)
 	if err != nil {
-		return answer{err: err}
+		return helloResponse{err: err}
 	}
 	body, err := io.ReadAll(response.Body)
 	_ = response.Body.Close() // read, or broken, to its end
-	a := answer{status: response.StatusCode, body: string(body), kept: kept, err: err}
+	a := helloResponse{status: response.StatusCode, body: string(body), connReused: kept, err: err}
 	if rest, ok := strings.CutPrefix(a.body, "Hello version: "); ok {
 		a.version, _, _ = strings.Cut(rest, ",")
 	}
 	return a
 }
 
-func request(t *testing.T, client *http.Client, method string) answer {
+func mustSendHello(t *testing.T, client *http.Client, method string) helloResponse {
 	t.Helper()
-	a := send(client, method)
+	a := sendHello(client, method)
 	if a.err != nil {
 		t.Fatalf("%s: %v", method, a.err)
 	}
@@ -242,7 +242,7 @@ func request(t *testing.T, client *http.Client, method string) answer {
 func (s *scenario) waitStatus(t *testing.T, client *http.Client, method string, status int) {
 	t.Helper()
 	eventually(t, 30*time.Second, func() error {
-		if a := send(client, method); a.err != nil || a.status != status {
+		if a := sendHello(client, method); a.err != nil || a.status != status {
 			return fmt.Errorf("%s: %s, want %d", method, a, status)
 		}
 		return nil
@@ -250,29 +250,29 @@ func (s *scenario) waitStatus(t *testing.T, client *http.Client, method string, 
 }
 
 // explain shows what the parts have said, after a failure.
-func (s *scenario) explain(t *testing.T) {
-	pods, err := s.Kube.CoreV1().Pods(namespace).List(context.Background(), metav1.ListOptions{})
+func (s *scenario) logDiagnostics(t *testing.T) {
+	pods, err := s.Kube.CoreV1().Pods(testNamespace).List(context.Background(), metav1.ListOptions{})
 	if err != nil {
 		t.Log(err)
 		return
 	}
 	for _, p := range pods.Items {
-		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, ready(&p), restarts(&p), p.Status.Message)
-		if log, err := s.PodLog(namespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypoint) {
-			t.Logf("its log:\n%s", last(log, 6000))
+		t.Logf("pod %s: %s, ready %v, restarts %d, %s", p.Name, p.Status.Phase, isPodReady(&p), restartCount(&p), p.Status.Message)
+		if log, err := s.PodLog(testNamespace, p.Name); err == nil && strings.HasPrefix(p.Name, waypointName) {
+			t.Logf("its log:\n%s", lastBytes(log, 6000))
 		}
 	}
 	t.Logf("istiod:\n%s", s.IstiodLog())
 }
 
-func restarts(p *corev1.Pod) (n int32) {
+func restartCount(p *corev1.Pod) (n int32) {
 	for _, c := range p.Status.ContainerStatuses {
 		n += c.RestartCount
 	}
 	return n
 }
 
-func last(s string, n int) string {
+func lastBytes(s string, n int) string {
 	if len(s) > n {
 		return s[len(s)-n:]
 	}

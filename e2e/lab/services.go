@@ -21,13 +21,13 @@ import (
 )
 
 // services is what kube-proxy and the cluster's DNS know of services.
-type services struct {
+type serviceCache struct {
 	services corelisters.ServiceLister
 	slices   discoverylisters.EndpointSliceLister
 }
 
 // followServices keeps the services like the API server's, until ctx ends. It returns when they are filled.
-func followServices(ctx context.Context, client clientset.Interface) (*services, error) {
+func watchServices(ctx context.Context, client clientset.Interface) (*serviceCache, error) {
 	// Package informers would do this, too, but takes over a minute to compile.
 	follow := func(group cache.Getter, resource string, kind runtime.Object) cache.SharedIndexInformer {
 		all := cache.NewListWatchFromClient(group, resource, corev1.NamespaceAll, fields.Everything())
@@ -35,16 +35,16 @@ func followServices(ctx context.Context, client clientset.Interface) (*services,
 		go informer.RunWithContext(ctx)
 		return informer
 	}
-	named := follow(client.CoreV1().RESTClient(), "services", &corev1.Service{})
-	behind := follow(client.DiscoveryV1().RESTClient(), "endpointslices", &discoveryv1.EndpointSlice{})
-	if !cache.WaitForCacheSync(ctx.Done(), named.HasSynced, behind.HasSynced) {
+	serviceInformer := follow(client.CoreV1().RESTClient(), "services", &corev1.Service{})
+	sliceInformer := follow(client.DiscoveryV1().RESTClient(), "endpointslices", &discoveryv1.EndpointSlice{})
+	if !cache.WaitForCacheSync(ctx.Done(), serviceInformer.HasSynced, sliceInformer.HasSynced) {
 		return nil, errors.New("the API server does not tell its services and their endpoints")
 	}
-	return &services{corelisters.NewServiceLister(named.GetIndexer()), discoverylisters.NewEndpointSliceLister(behind.GetIndexer())}, nil
+	return &serviceCache{corelisters.NewServiceLister(serviceInformer.GetIndexer()), discoverylisters.NewEndpointSliceLister(sliceInformer.GetIndexer())}, nil
 }
 
 // behind does what kube-proxy does with an address: one of a service leads to an endpoint, any other to itself.
-func (s *services) behind(to netip.AddrPort) (netip.AddrPort, error) {
+func (s *serviceCache) translateAddress(to netip.AddrPort) (netip.AddrPort, error) {
 	all, err := s.services.List(labels.Everything())
 	if err != nil {
 		return to, err
@@ -67,7 +67,7 @@ func (s *services) behind(to netip.AddrPort) (netip.AddrPort, error) {
 }
 
 // endpoints are those of a service's port that are ready. Without a name, it is the only port.
-func (s *services) endpoints(service *corev1.Service, port string) (ready []netip.AddrPort) {
+func (s *serviceCache) endpoints(service *corev1.Service, port string) (ready []netip.AddrPort) {
 	slices, _ := s.slices.EndpointSlices(service.Namespace).List(labels.SelectorFromSet(labels.Set{serviceLabel: service.Name})) // from memory
 	for _, slice := range slices {
 		for _, p := range slice.Ports {
@@ -75,7 +75,7 @@ func (s *services) endpoints(service *corev1.Service, port string) (ready []neti
 				continue
 			}
 			for _, e := range slice.Endpoints {
-				if ip, err := netip.ParseAddr(cmp.Or(e.Addresses...)); err == nil && serving(e) {
+				if ip, err := netip.ParseAddr(cmp.Or(e.Addresses...)); err == nil && isEndpointReady(e) {
 					ready = append(ready, netip.AddrPortFrom(ip, uint16(*p.Port))) //nolint:gosec // a port
 				}
 			}
@@ -84,11 +84,13 @@ func (s *services) endpoints(service *corev1.Service, port string) (ready []neti
 	return ready
 }
 
-func serving(e discoveryv1.Endpoint) bool { return e.Conditions.Ready == nil || *e.Conditions.Ready }
+func isEndpointReady(e discoveryv1.Endpoint) bool {
+	return e.Conditions.Ready == nil || *e.Conditions.Ready
+}
 
 // lookup is the cluster's DNS: the address of SERVICE.NAMESPACE.svc.cluster.local, for a headless service those of its endpoints, and whether there is
 // such a service.
-func (s *services) lookup(host string) (addresses []netip.Addr, ok bool) {
+func (s *serviceCache) lookup(host string) (addresses []netip.Addr, ok bool) {
 	name, namespace, _ := strings.Cut(strings.TrimSuffix(strings.ToLower(host), ".svc."+trustDomain), ".")
 	service, err := s.services.Services(namespace).Get(name)
 	if err != nil {
@@ -109,7 +111,7 @@ func (s *services) lookup(host string) (addresses []netip.Addr, ok bool) {
 var errNoAddress = errors.New("no such host")
 
 // resolve returns an address of a name.
-func (s *services) resolve(host string) (netip.Addr, error) {
+func (s *serviceCache) resolve(host string) (netip.Addr, error) {
 	addresses, _ := s.lookup(host)
 	if len(addresses) == 0 {
 		return netip.Addr{}, fmt.Errorf("%s: %w", host, errNoAddress)

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	namespace    = "default"
-	waypoint     = "waypoint" // istioctl's default name for the Gateway
-	waypointPods = "gateway.networking.k8s.io/gateway-name=" + waypoint
+	testNamespace       = "default"
+	waypointName        = "waypoint" // istioctl's default name for the Gateway
+	waypointPodSelector = "gateway.networking.k8s.io/gateway-name=" + waypointName
 )
 
-func (s *scenario) deploysHelloworld(ctx context.Context, t *testing.T) {
+func (s *scenario) deployHelloworld(ctx context.Context, t *testing.T) {
 	s.apply(ctx, t, `
 apiVersion: v1
 kind: Namespace
@@ -34,36 +34,36 @@ metadata: {name: helloworld, namespace: default}
 spec:
   selector: {app: helloworld, serves: hello}
   ports: [{name: http, port: 5000}, {name: tcp, port: 5001}, {name: grpc, port: 5002}]
-`+deployment("helloworld-v1", "helloworld", "v1", HelloV1Image)+
-		deployment("helloworld-v2", "helloworld", "v2", HelloV2Image)+
-		deployment("client", "client", "v1", HelloV1Image, "pause")+
-		deployment("other", "other", "v1", HelloV1Image, "pause"))
-	s.hello = s.waitReady(ctx, t, "app=helloworld", 2)
-	s.client = s.waitReady(ctx, t, "app=client", 1)[0].Name
-	s.other = s.waitReady(ctx, t, "app=other", 1)[0].Name
-	for port, vip := range map[uint16]*string{5000: &s.vip, 5001: &s.tcp, 5002: &s.grpc} {
+`+deploymentYAML("helloworld-v1", "helloworld", "v1", HelloV1Image)+
+		deploymentYAML("helloworld-v2", "helloworld", "v2", HelloV2Image)+
+		deploymentYAML("client", "client", "v1", HelloV1Image, "pause")+
+		deploymentYAML("other", "other", "v1", HelloV1Image, "pause"))
+	s.helloPods = s.waitReady(ctx, t, "app=helloworld", 2)
+	s.clientPod = s.waitReady(ctx, t, "app=client", 1)[0].Name
+	s.otherPod = s.waitReady(ctx, t, "app=other", 1)[0].Name
+	for port, vip := range map[uint16]*string{5000: &s.httpVIP, 5001: &s.tcpVIP, 5002: &s.grpcVIP} {
 		var err error
-		if *vip, err = s.VIP(ctx, namespace, "helloworld", port); err != nil {
+		if *vip, err = s.VIP(ctx, testNamespace, "helloworld", port); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-func (s *scenario) reachesPodsDirectly(ctx context.Context, t *testing.T) {
-	for _, pod := range s.hello {
-		if pod.Annotations[redirection] != "enabled" {
+func (s *scenario) testDirectHBONE(ctx context.Context, t *testing.T) {
+	for _, pod := range s.helloPods {
+		if pod.Annotations[redirectionAnnotation] != "enabled" {
 			t.Errorf("pod %s is not marked as an HBONE endpoint", pod.Name)
 		}
-		pool, err := s.Direct(ctx, namespace, s.client, pod.Status.PodIP)
+		pool, err := s.DirectClient(ctx, testNamespace, s.clientPod, pod.Status.PodIP)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer pool.Close()
-		a := request(t, pool.HTTP(pod.Status.PodIP+":5000", true), http.MethodGet)
+		a := mustSendHello(t, pool.HTTP(pod.Status.PodIP+":5000", true), http.MethodGet)
 		if a.status != http.StatusOK || a.version != pod.Labels["version"] {
 			t.Errorf("pod %s: %s", pod.Name, a)
 		}
-		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Equal(peers, []string{SPIFFE(namespace, "client")}) {
+		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Equal(peers, []string{SPIFFE(testNamespace, "client")}) {
 			t.Errorf("pod %s saw %q as its peers, %v", pod.Name, peers, err)
 		}
 	}
@@ -71,20 +71,20 @@ func (s *scenario) reachesPodsDirectly(ctx context.Context, t *testing.T) {
 
 // looksIntoPods goes the ways that kubectl and istioctl go: API server, then
 // the runner's kubelet API.
-func (s *scenario) looksIntoPods(ctx context.Context, t *testing.T) {
-	pod := s.hello[0]
+func (s *scenario) testKubeletAPI(ctx context.Context, t *testing.T) {
+	pod := s.helloPods[0]
 	version := pod.Labels["version"]
-	out, err := s.Exec(ctx, namespace, pod.Name, "/helloworld", "version")
+	out, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "version")
 	if err != nil || strings.TrimSpace(out) != version {
 		t.Errorf("exec: %q, %v", out, err)
 	}
-	if _, err := s.Exec(ctx, namespace, pod.Name, "/helloworld", "nonsense"); err == nil || !strings.Contains(err.Error(), "exit code 1") {
+	if _, err := s.Exec(ctx, testNamespace, pod.Name, "/helloworld", "nonsense"); err == nil || !strings.Contains(err.Error(), "exit code 1") {
 		t.Errorf("exec of a command that fails: %v", err)
 	}
-	if _, err := s.Exec(ctx, namespace, pod.Name, "curl"); err == nil {
+	if _, err := s.Exec(ctx, testNamespace, pod.Name, "curl"); err == nil {
 		t.Error("exec of a command that is not there succeeded")
 	}
-	logs, err := s.Kube.CoreV1().Pods(namespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
+	logs, err := s.Kube.CoreV1().Pods(testNamespace).GetLogs(pod.Name, &corev1.PodLogOptions{}).DoRaw(ctx)
 	if err != nil || !strings.Contains(string(logs), "version "+version+" serves") {
 		t.Errorf("logs: %q, %v", logs, err)
 	}
@@ -100,45 +100,45 @@ func (s *scenario) looksIntoPods(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (s *scenario) appliesWaypoint(ctx context.Context, t *testing.T) {
-	out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", namespace, "--for", "all", "--enroll-namespace")
+func (s *scenario) applyWaypoint(ctx context.Context, t *testing.T) {
+	out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", testNamespace, "--for", "all", "--enroll-namespace")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Log(out)
 	eventually(t, time.Minute, func() error {
-		d, err := s.Kube.AppsV1().Deployments(namespace).Get(ctx, waypoint, metav1.GetOptions{})
+		d, err := s.Kube.AppsV1().Deployments(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		if err != nil {
 			return fmt.Errorf("istiod's Deployment: %w", err)
 		}
 		if image := d.Spec.Template.Spec.Containers[0].Image; image == WaypointImage {
 			return fmt.Errorf("the image is ours already: %s", image)
 		}
-		if _, err := s.Kube.CoreV1().ServiceAccounts(namespace).Get(ctx, waypoint, metav1.GetOptions{}); err != nil {
+		if _, err := s.Kube.CoreV1().ServiceAccounts(testNamespace).Get(ctx, waypointName, metav1.GetOptions{}); err != nil {
 			return fmt.Errorf("istiod's ServiceAccount: %w", err)
 		}
-		_, err = s.Kube.CoreV1().Services(namespace).Get(ctx, waypoint, metav1.GetOptions{})
+		_, err = s.Kube.CoreV1().Services(testNamespace).Get(ctx, waypointName, metav1.GetOptions{})
 		return err
 	})
 }
 
-func (s *scenario) swapsImage(ctx context.Context, t *testing.T) {
+func (s *scenario) swapProxyImage(ctx context.Context, t *testing.T) {
 	s.annotateGateway(ctx, t, "sidecar.istio.io/proxyImage", WaypointImage)
-	s.waitReady(ctx, t, waypointPods, 1)
+	s.waitReady(ctx, t, waypointPodSelector, 1)
 	eventually(t, time.Minute, func() error {
-		return s.condition(ctx, "Gateway", waypoint, "Programmed")
+		return s.checkCondition(ctx, "Gateway", waypointName, "Programmed")
 	})
 	eventually(t, time.Minute, func() error {
-		return s.condition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
+		return s.checkCondition(ctx, "Service", "helloworld", "istio.io/WaypointBound")
 	})
 	s.connect(ctx, t)
 }
 
-func (s *scenario) passesEverything(ctx context.Context, t *testing.T) {
+func (s *scenario) testAllowedWithoutPolicy(ctx context.Context, t *testing.T) {
 	versions := map[string]int{}
-	client := s.tunnels.HTTP(s.vip, false)
+	client := s.clientTunnels.HTTP(s.httpVIP, false)
 	for i := 0; i < 200 && len(versions) < 2; i++ {
-		a := request(t, client, http.MethodGet)
+		a := mustSendHello(t, client, http.MethodGet)
 		if a.status != http.StatusOK {
 			t.Fatalf("GET: %s", a)
 		}
@@ -147,14 +147,14 @@ func (s *scenario) passesEverything(ctx context.Context, t *testing.T) {
 	if versions["v1"] == 0 || versions["v2"] == 0 {
 		t.Errorf("answers by version: %v, want both", versions)
 	}
-	for _, method := range methods {
-		if a := request(t, client, method); a.status != http.StatusOK {
+	for _, method := range testedMethods {
+		if a := mustSendHello(t, client, method); a.status != http.StatusOK {
 			t.Errorf("%s: %s", method, a)
 		}
 	}
 	// The destination's tunnel ends at the waypoint, not at the client.
-	for _, pod := range s.hello {
-		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Contains(peers, SPIFFE(namespace, waypoint)) {
+	for _, pod := range s.helloPods {
+		if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
 			t.Errorf("pod %s saw %q as its peers, want the waypoint (%v)", pod.Name, peers, err)
 		}
 	}
@@ -162,10 +162,10 @@ func (s *scenario) passesEverything(ctx context.Context, t *testing.T) {
 
 // reachesPodsThroughWaypoint sends what ztunnel sends for a workload that has a
 // waypoint: CONNECT to the pod's own address.
-func (s *scenario) reachesPodsThroughWaypoint(_ context.Context, t *testing.T) {
-	for _, pod := range s.hello {
+func (s *scenario) testPodAddressViaWaypoint(_ context.Context, t *testing.T) {
+	for _, pod := range s.helloPods {
 		for range 3 { // not by luck
-			a := request(t, s.tunnels.HTTP(pod.Status.PodIP+":5000", false), http.MethodGet)
+			a := mustSendHello(t, s.clientTunnels.HTTP(pod.Status.PodIP+":5000", false), http.MethodGet)
 			if a.status != http.StatusOK || a.version != pod.Labels["version"] {
 				t.Errorf("pod %s: %s", pod.Name, a)
 			}
@@ -173,7 +173,7 @@ func (s *scenario) reachesPodsThroughWaypoint(_ context.Context, t *testing.T) {
 	}
 }
 
-func (s *scenario) routes(ctx context.Context, t *testing.T) {
+func (s *scenario) testHTTPRoute(ctx context.Context, t *testing.T) {
 	rules := `
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
@@ -196,13 +196,13 @@ spec:
   ports: [{name: http, port: 5000}]
 `, version)
 	}
-	s.applyForNow(ctx, t, services)
-	s.applyForNow(ctx, t, rules)
-	client := s.tunnels.HTTP(s.vip, true)
+	s.applyForStep(ctx, t, services)
+	s.applyForStep(ctx, t, rules)
+	client := s.clientTunnels.HTTP(s.httpVIP, true)
 	eventually(t, 30*time.Second, func() error {
 		for range 5 {
 			for want, headers := range map[string][]string{"v1": nil, "v2": {"x-want", "v2"}} {
-				if a := send(client, http.MethodGet, headers...); a.status != http.StatusOK || a.version != want {
+				if a := sendHello(client, http.MethodGet, headers...); a.status != http.StatusOK || a.version != want {
 					return fmt.Errorf("with headers %q: %s, want version %s", headers, a, want)
 				}
 			}
@@ -213,7 +213,7 @@ spec:
 	s.remove(ctx, t, services)
 	eventually(t, 30*time.Second, func() error {
 		for range 20 {
-			if send(client, http.MethodGet).version == "v2" {
+			if sendHello(client, http.MethodGet).version == "v2" {
 				return nil
 			}
 		}
@@ -221,26 +221,26 @@ spec:
 	})
 }
 
-func (s *scenario) enforcesServicePolicy(ctx context.Context, t *testing.T) {
-	s.enforcesGetOnly(ctx, t, getOnly)
+func (s *scenario) testServicePolicy(ctx context.Context, t *testing.T) {
+	s.checkGetOnlyPolicy(ctx, t, getOnlyPolicy)
 }
 
-func (s *scenario) enforcesGatewayPolicy(ctx context.Context, t *testing.T) {
-	s.enforcesGetOnly(ctx, t, policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
+func (s *scenario) testGatewayPolicy(ctx context.Context, t *testing.T) {
+	s.checkGetOnlyPolicy(ctx, t, policyYAML("get-only-gateway", "{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}", getRule))
 }
 
 // enforcesGetOnly attaches a policy, sees it at work, and takes it away.
-func (s *scenario) enforcesGetOnly(ctx context.Context, t *testing.T, policy string) {
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
-	old, err := s.PodLog(namespace, pod)
+func (s *scenario) checkGetOnlyPolicy(ctx context.Context, t *testing.T, policy string) {
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
+	old, err := s.PodLog(testNamespace, pod)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.applyForNow(ctx, t, policy)
-	client := s.tunnels.HTTP(s.vip, true)
+	s.applyForStep(ctx, t, policy)
+	client := s.clientTunnels.HTTP(s.httpVIP, true)
 	s.waitStatus(t, client, http.MethodPost, http.StatusForbidden)
-	for _, method := range methods {
-		a := request(t, client, method)
+	for _, method := range testedMethods {
+		a := mustSendHello(t, client, method)
 		switch {
 		case method == http.MethodGet:
 			if a.status != http.StatusOK {
@@ -255,36 +255,36 @@ func (s *scenario) enforcesGetOnly(ctx context.Context, t *testing.T, policy str
 	s.waitVersions(t, "v1", "v2")
 	// A denial says in the log which policy matched: for an ALLOW set, none.
 	eventually(t, 15*time.Second, func() error { // log lines may be flushed late
-		log, err := s.PodLog(namespace, pod)
+		log, err := s.PodLog(testNamespace, pod)
 		if err != nil {
 			return err
 		}
-		for _, method := range methods[1:] {
+		for _, method := range testedMethods[1:] {
 			if line := `"` + method + ` /hello HTTP/1.1" 403 - rbac_access_denied_matched_policy[none] `; !strings.Contains(log[len(old):], line) {
-				return fmt.Errorf("no %s in the access log:\n%s", line, last(log, 2000))
+				return fmt.Errorf("no %s in the access log:\n%s", line, lastBytes(log, 2000))
 			}
 		}
 		return nil
 	})
 	s.remove(ctx, t, policy)
-	for _, method := range methods {
+	for _, method := range testedMethods {
 		s.waitStatus(t, client, method, http.StatusOK)
 	}
 }
 
-func (s *scenario) enforcesPrincipal(ctx context.Context, t *testing.T) {
+func (s *scenario) testPrincipalPolicy(ctx context.Context, t *testing.T) {
 	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
 		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
-	s.applyForNow(ctx, t, policy)
-	other, err := s.Via(ctx, namespace, s.other, waypoint)
+	s.applyForStep(ctx, t, policy)
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	s.waitStatus(t, other.HTTP(s.vip, true), http.MethodGet, http.StatusForbidden)
-	if a := request(t, s.tunnels.HTTP(s.vip, true), http.MethodGet); a.status != http.StatusOK {
+	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if a := mustSendHello(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK {
 		t.Errorf("the principal that is allowed: %s", a)
 	}
 	s.remove(ctx, t, policy)
-	s.waitStatus(t, other.HTTP(s.vip, true), http.MethodGet, http.StatusOK)
+	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
 }

@@ -18,14 +18,14 @@ import (
 
 // isInSync reads istiod's own opinion: every type that the proxy has asked for
 // is answered, and the answer has been accepted.
-func (s *scenario) isInSync(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
+func (s *scenario) testProxyStatus(ctx context.Context, t *testing.T) {
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	eventually(t, time.Minute, func() error {
 		table, err := s.Istioctl(ctx, "proxy-status", "-v", "1")
 		if err != nil {
 			return err
 		}
-		row, err := syncRow(table, pod+"."+namespace)
+		row, err := parseProxyStatusRow(table, pod+"."+testNamespace)
 		if err != nil {
 			return err
 		}
@@ -42,7 +42,7 @@ func (s *scenario) isInSync(ctx context.Context, t *testing.T) {
 		t.Log(row)
 		return nil
 	})
-	out, err := s.Istioctl(ctx, "proxy-status", pod+"."+namespace)
+	out, err := s.Istioctl(ctx, "proxy-status", pod+"."+testNamespace)
 	for _, want := range []string{"Clusters Match", "Listeners Match", "Routes Match"} {
 		if err != nil || !strings.Contains(out, want) {
 			t.Errorf("what the proxy shows is not what istiod sent: %v, no %q in\n%s", err, want, out)
@@ -52,7 +52,7 @@ func (s *scenario) isInSync(ctx context.Context, t *testing.T) {
 
 // syncRow reads one proxy's line of proxy-status, by column. Columns are
 // separated by two blanks at least.
-func syncRow(table, proxy string) (map[string]string, error) {
+func parseProxyStatusRow(table, proxy string) (map[string]string, error) {
 	split := func(line string) []string {
 		return slices.DeleteFunc(strings.Split(line, "  "), func(cell string) bool { return strings.TrimSpace(cell) == "" })
 	}
@@ -77,16 +77,16 @@ func syncRow(table, proxy string) (map[string]string, error) {
 
 // showsItsConfiguration goes the way that all tools take: a forwarded port to
 // the admin port.
-func (s *scenario) showsItsConfiguration(ctx context.Context, t *testing.T) {
-	proxy := s.waitReady(ctx, t, waypointPods, 1)[0].Name + "." + namespace
+func (s *scenario) testProxyConfigCommands(ctx context.Context, t *testing.T) {
+	proxy := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name + "." + testNamespace
 	for _, c := range []struct{ command, want string }{
 		{"proxy-config cluster PROXY", "helloworld.default.svc.cluster.local"},
-		{"proxy-config endpoint PROXY", "envoy://connect_originate/" + s.hello[0].Status.PodIP + ":5000"},
+		{"proxy-config endpoint PROXY", "envoy://connect_originate/" + s.helloPods[0].Status.PodIP + ":5000"},
 		{"proxy-config listener PROXY", "15008"},
 		{"proxy-config route PROXY", "inbound-vip|5000|http|helloworld.default.svc.cluster.local"},
 		{"proxy-config secret PROXY", "ROOTCA"},
 		{"proxy-config ecds PROXY", ""},
-		{"proxy-config bootstrap PROXY", waypoint},
+		{"proxy-config bootstrap PROXY", waypointName},
 		{"proxy-config eds PROXY", "helloworld"},
 		{"proxy-config all PROXY", "connect_terminate"},
 		{"proxy-config log PROXY", "rbac"},
@@ -95,35 +95,35 @@ func (s *scenario) showsItsConfiguration(ctx context.Context, t *testing.T) {
 		{"experimental envoy-stats PROXY", "server.state"},
 		{"experimental envoy-stats PROXY -o prom", "istio_build"},
 		{"experimental describe pod PROXY", "Pod: "},
-		{"bug-report --include " + namespace + " --timeout 1m --istio-namespace " + istioSystem, "Done"},
+		{"bug-report --include " + testNamespace + " --timeout 1m --istio-namespace " + istioSystem, "Done"},
 	} {
 		out, err := s.Istioctl(ctx, strings.Fields(strings.Replace(c.command, "PROXY", proxy, 1))...)
 		if err != nil {
 			t.Error(err)
 		} else if !strings.Contains(out, c.want) {
-			t.Errorf("istioctl %s does not show %q:\n%s", c.command, c.want, last(out, 3000))
+			t.Errorf("istioctl %s does not show %q:\n%s", c.command, c.want, lastBytes(out, 3000))
 		}
 	}
 }
 
 // showsPolicies lists the policies that the proxy has, by what it shows.
-func (s *scenario) showsPolicies(ctx context.Context, t *testing.T) {
-	s.applyForNow(ctx, t, getOnly)
-	s.waitStatus(t, s.tunnels.HTTP(s.vip, false), http.MethodPost, http.StatusForbidden)
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
-	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+namespace)
-	if err != nil || !strings.Contains(out, "get-only."+namespace) || !strings.Contains(out, "ALLOW") {
+func (s *scenario) testAuthzCheckCommand(ctx context.Context, t *testing.T) {
+	s.applyForStep(ctx, t, getOnlyPolicy)
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusForbidden)
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
+	out, err := s.Istioctl(ctx, "experimental", "authz", "check", pod+"."+testNamespace)
+	if err != nil || !strings.Contains(out, "get-only."+testNamespace) || !strings.Contains(out, "ALLOW") {
 		t.Errorf("authz check: %v\n%s", err, out)
 	}
-	s.remove(ctx, t, getOnly)
-	s.waitStatus(t, s.tunnels.HTTP(s.vip, false), http.MethodPost, http.StatusOK)
+	s.remove(ctx, t, getOnlyPolicy)
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK)
 }
 
 // honoursAll reads the census: nothing that istiod has sent so far is left
 // without its effect, and no part of it is refused.
-func (s *scenario) honoursAll(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
-	out, err := s.Exec(ctx, namespace, pod, "pilot-agent", "request", "GET", "census?format=json")
+func (s *scenario) testAllConfigIsSupported(ctx context.Context, t *testing.T) {
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
+	out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", "census?format=json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,12 +153,12 @@ func (s *scenario) honoursAll(ctx context.Context, t *testing.T) {
 }
 
 // answersPilotAgentRequest does what runbooks tell people to do.
-func (s *scenario) answersPilotAgentRequest(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
+func (s *scenario) testPilotAgentRequest(ctx context.Context, t *testing.T) {
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
 	for path, want := range map[string]string{"server_info": "LIVE", "clusters": "helloworld", "stats/prometheus": "istio_build", "config_dump": "configs"} {
-		out, err := s.Exec(ctx, namespace, pod, "pilot-agent", "request", "GET", path)
+		out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
 		if err != nil || !strings.Contains(out, want) {
-			t.Errorf("pilot-agent request GET %s: %v, no %q in %q", path, err, want, last(out, 500))
+			t.Errorf("pilot-agent request GET %s: %v, no %q in %q", path, err, want, lastBytes(out, 500))
 		}
 	}
 }
@@ -166,27 +166,27 @@ func (s *scenario) answersPilotAgentRequest(ctx context.Context, t *testing.T) {
 // countsRequests scrapes the waypoint as Prometheus would, by the annotations
 // of its pod, and looks for what the steps before have sent: with every label
 // that dashboards group by.
-func (s *scenario) countsRequests(ctx context.Context, t *testing.T) {
-	pod := s.waitReady(ctx, t, waypointPods, 1)[0]
+func (s *scenario) testIstioMetrics(ctx context.Context, t *testing.T) {
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0]
 	url := "http://" + pod.Status.PodIP + ":" + pod.Annotations["prometheus.io/port"] + pod.Annotations["prometheus.io/path"]
 	common := []string{
 		`reporter="waypoint"`, `connection_security_policy="mutual_tls"`, `response_flags="-"`,
-		`source_workload="client"`, `source_workload_namespace="default"`, `source_principal="` + SPIFFE(namespace, "client") + `"`,
+		`source_workload="client"`, `source_workload_namespace="default"`, `source_principal="` + SPIFFE(testNamespace, "client") + `"`,
 		`source_canonical_service="client"`, `source_canonical_revision="v1"`, `source_app="client"`, `source_version="v1"`, `source_cluster="Kubernetes"`,
 		`destination_service="helloworld.default.svc.cluster.local"`, `destination_service_name="helloworld"`, `destination_service_namespace="default"`,
 	}
 	endpoint := []string{ // of what has reached one
-		`destination_workload="helloworld-v1"`, `destination_workload_namespace="default"`, `destination_principal="` + SPIFFE(namespace, "helloworld-v1") + `"`,
+		`destination_workload="helloworld-v1"`, `destination_workload_namespace="default"`, `destination_principal="` + SPIFFE(testNamespace, "helloworld-v1") + `"`,
 		`destination_canonical_service="helloworld"`, `destination_canonical_revision="v1"`, `destination_app="helloworld"`, `destination_version="v1"`, `destination_cluster="Kubernetes"`,
 	}
-	nobody := []string{`destination_workload="unknown"`, `destination_principal="unknown"`}
+	noEndpoint := []string{`destination_workload="unknown"`, `destination_principal="unknown"`}
 	eventually(t, 15*time.Second, func() error { // TCP is reported every 5 seconds
-		answer, err := http.Get(url)
+		resp, err := http.Get(url)
 		if err != nil {
 			return err
 		}
-		text, err := io.ReadAll(answer.Body)
-		_ = answer.Body.Close() // read to its end
+		text, err := io.ReadAll(resp.Body)
+		_ = resp.Body.Close() // read to its end
 		if err != nil {
 			return err
 		}
@@ -196,9 +196,9 @@ func (s *scenario) countsRequests(ctx context.Context, t *testing.T) {
 			target []string
 		}{
 			{"istio_requests_total", []string{`request_protocol="http"`, `response_code="200"`}, endpoint},
-			{"istio_requests_total", []string{`request_protocol="http"`, `response_code="403"`}, nobody},
+			{"istio_requests_total", []string{`request_protocol="http"`, `response_code="403"`}, noEndpoint},
 			{"istio_requests_total", []string{`request_protocol="grpc"`, `response_code="200"`, `grpc_response_status="0"`}, nil},
-			{"istio_requests_total", []string{`request_protocol="grpc"`, `grpc_response_status="7"`}, nobody},
+			{"istio_requests_total", []string{`request_protocol="grpc"`, `grpc_response_status="7"`}, noEndpoint},
 			{"istio_request_duration_milliseconds_bucket", []string{`response_code="200"`, `le="10000"`}, endpoint},
 			{"istio_request_bytes_count", []string{`response_code="200"`}, endpoint},
 			{"istio_response_bytes_sum", []string{`response_code="200"`}, endpoint},
@@ -207,7 +207,7 @@ func (s *scenario) countsRequests(ctx context.Context, t *testing.T) {
 		} {
 			labels := slices.Concat(common, want.labels, want.target)
 			if !hasSeries(string(text), want.name, labels) {
-				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels, lines(string(text), want.name+"{"))
+				return fmt.Errorf("%s has no %s with %s, only\n%s", url, want.name, labels, linesWithPrefix(string(text), want.name+"{"))
 			}
 		}
 		return nil
@@ -215,7 +215,7 @@ func (s *scenario) countsRequests(ctx context.Context, t *testing.T) {
 }
 
 // lines picks those that begin with prefix.
-func lines(text, prefix string) string {
+func linesWithPrefix(text, prefix string) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n"), func(l string) bool { return !strings.HasPrefix(l, prefix) }), "\n")
 }
 
@@ -230,20 +230,20 @@ func hasSeries(text, name string, labels []string) bool {
 }
 
 // conforms asks the waypoint as a person with a cluster would: with kubectl, port-forward, and certificates that istiod signs for service accounts.
-func (s *scenario) conforms(ctx context.Context, t *testing.T) {
-	s.applyForNow(ctx, t, getOnly)
-	s.waitStatus(t, s.tunnels.HTTP(s.vip, true), http.MethodPost, http.StatusForbidden)
-	out, err := s.Shell(ctx, "waypoint conformance -n "+namespace)
+func (s *scenario) testConformanceCommand(ctx context.Context, t *testing.T) {
+	s.applyForStep(ctx, t, getOnlyPolicy)
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodPost, http.StatusForbidden)
+	out, err := s.Shell(ctx, "waypoint conformance -n "+testNamespace)
 	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
 	}
-	out, err = s.Shell(ctx, "waypoint conformance -n "+namespace+" --send-all --istiod 10.244.0.1:15012") // istiod is no pod here
+	out, err = s.Shell(ctx, "waypoint conformance -n "+testNamespace+" --send-all --istiod 10.244.0.1:15012") // istiod is no pod here
 	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	t.Log(out)
-	s.remove(ctx, t, getOnly)
-	s.waitStatus(t, s.tunnels.HTTP(s.vip, false), http.MethodPost, http.StatusOK) // the next step's requests are not to meet it
+	s.remove(ctx, t, getOnlyPolicy)
+	s.waitStatus(t, s.clientTunnels.HTTP(s.httpVIP, false), http.MethodPost, http.StatusOK) // the next step's requests are not to meet it
 }
 
 // teamYAML is somebody who may do in the namespace what an admin may, and has been let use Gateways.
@@ -280,11 +280,11 @@ spec:
 `
 
 // givesAnAccountItsOwn does what a team does that wants a waypoint for its service account: a share of the traffic first, all of it, and back.
-func (s *scenario) givesAnAccountItsOwn(ctx context.Context, t *testing.T) {
-	s.applyForNow(ctx, t, teamYAML)
+func (s *scenario) testServiceAccountWaypoint(ctx context.Context, t *testing.T) {
+	s.applyForStep(ctx, t, teamYAML)
 	run := func(line string) string {
 		t.Helper()
-		out, err := s.Shell(ctx, "waypoint "+line+" -n "+namespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
+		out, err := s.Shell(ctx, "waypoint "+line+" -n "+testNamespace+" --kubectl kubectl,--as,system:serviceaccount:default:team")
 		if err != nil {
 			t.Errorf("waypoint %s: %v\n%s", line, err, out)
 		}
@@ -299,13 +299,13 @@ func (s *scenario) givesAnAccountItsOwn(ctx context.Context, t *testing.T) {
 	defer run("delete helloworld-v1-waypoint --yes")
 
 	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name=helloworld-v1-waypoint", 1)
-	own, err := s.Via(ctx, namespace, s.client, "helloworld-v1-waypoint")
+	dedicated, err := s.ClientViaWaypoint(ctx, testNamespace, s.clientPod, "helloworld-v1-waypoint")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer own.Close()
-	s.waitStatus(t, own.HTTP(s.vip, true), http.MethodGet, http.StatusOK)
-	s.waitStatus(t, own.HTTP(s.vip, true), http.MethodDelete, http.StatusForbidden)
+	defer dedicated.Close()
+	s.waitStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodGet, http.StatusOK)
+	s.waitStatus(t, dedicated.HTTP(s.httpVIP, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod", "ready pods: 1",

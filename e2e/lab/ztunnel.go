@@ -19,24 +19,24 @@ import (
 
 // startZtunnel starts the real ztunnel of a pod.
 func (l *Lab) startZtunnel(ctx context.Context, pod *corev1.Pod, sandbox *runner.Sandbox) (*ztunnel.Process, error) {
-	root, err := l.meshRoot(ctx, pod.Namespace)
+	root, err := l.waitForRootCert(ctx, pod.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	token, err := l.token(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
+	token, err := l.createToken(ctx, pod.Namespace, pod.Spec.ServiceAccountName)
 	if err != nil {
 		return nil, err
 	}
 	return ztunnel.Start(ctx, sandbox.Namespace, ztunnel.Config{
-		Binary: filepath.Join(programs, "ztunnel"), Namespace: pod.Namespace, Pod: pod.Name, ServiceAccount: pod.Spec.ServiceAccountName,
-		Node: node, IP: sandbox.IP, Network: pod.Labels[networkLabel], Istiod: netip.AddrPortFrom(subnet.Addr(), 15012), RootPEM: root, Token: token,
-		Dir: filepath.Join(state, "ztunnel", string(pod.UID)), Log: filepath.Join(logs, "ztunnel-"+pod.Name+".log"),
+		Binary: filepath.Join(programsDir, "ztunnel"), Namespace: pod.Namespace, Pod: pod.Name, ServiceAccount: pod.Spec.ServiceAccountName,
+		Node: nodeName, IP: sandbox.IP, Network: pod.Labels[networkLabel], Istiod: netip.AddrPortFrom(podSubnet.Addr(), 15012), RootPEM: root, Token: token,
+		Dir: filepath.Join(stateDir, "ztunnel", string(pod.UID)), LogFile: filepath.Join(logDir, "ztunnel-"+pod.Name+".log"),
 	})
 }
 
 // ztunnelsFollow returns an error while one of the pods has a real ztunnel that istiod does not know.
-func (l *Lab) ztunnelsFollow(ctx context.Context, pods ...string) error {
-	if os.Getenv(ztunnel.Env) == "" {
+func (l *Lab) checkZtunnelsConnected(ctx context.Context, pods ...string) error {
+	if os.Getenv(ztunnel.BinaryEnvVar) == "" {
 		return nil // package ztun asks the API server
 	}
 	known, err := l.Istioctl(ctx, "proxy-status")
@@ -52,14 +52,14 @@ func (l *Lab) ztunnelsFollow(ctx context.Context, pods ...string) error {
 }
 
 // captured is a pod whose connections ztunnel takes.
-type captured struct{ sandbox *runner.Sandbox }
+type capturedClient struct{ sandbox *runner.Sandbox }
 
-func (c captured) Connect(ctx context.Context, authority string) (net.Conn, error) {
+func (c capturedClient) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	return c.sandbox.Dial(ctx, authority)
 }
 
-func (c captured) HTTP(authority string, keep bool) *http.Client {
-	return ztun.Client(c.Connect, authority, keep)
+func (c capturedClient) HTTP(authority string, keep bool) *http.Client {
+	return ztun.NewHTTPClient(c.Connect, authority, keep)
 }
 
-func (captured) Close() {}
+func (capturedClient) Close() {}

@@ -14,31 +14,31 @@ import (
 const day = 24 * time.Hour
 
 // history builds weeks of samples in the OpenMetrics format.
-type history struct {
+type sampleHistory struct {
 	strings.Builder
 	now time.Time
 }
 
 // add adds a series that starts at 1 and has a sample every ten minutes. The times
 // are before now.
-func (h *history) add(series string, from, to time.Duration, increment int) {
+func (h *sampleHistory) addSeries(series string, from, to time.Duration, increment int) {
 	for value, age := 1, from; age >= to; value, age = value+increment, age-10*time.Minute {
 		fmt.Fprintf(h, "%s %d %d\n", series, value, h.now.Add(-age).Unix())
 	}
 }
 
-func request(client, service, pod string, status int) string {
+func requestSeries(client, service, pod string, status int) string {
 	return fmt.Sprintf(`istio_requests_total{reporter="waypoint",source_principal="spiffe://cluster.local/ns/web/sa/%s",destination_service=%q,`+
 		`destination_service_namespace="shop",response_code="%d",response_flags="-",pod=%q}`, client, service, status, pod)
 }
 
 // connection has the labels that ztunnel uses for an inbound connection.
-func connection(event, principal, service, workload, flags string) string {
+func connectionSeries(event, principal, service, workload, flags string) string {
 	return fmt.Sprintf(`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+
 		`destination_service=%q,destination_workload=%q,destination_workload_namespace="shop",response_flags=%q}`, event, principal, service, workload, flags)
 }
 
-func service(name string) string {
+func serviceYAML(name string) string {
 	return fmt.Sprintf(`---
 apiVersion: v1
 kind: Service
@@ -52,14 +52,14 @@ spec: {containers: [{name: app, image: app}]}
 `, name)
 }
 
-const serviceEntry = `---
+const serviceEntryYAML = `---
 apiVersion: networking.istio.io/v1
 kind: ServiceEntry
 metadata: {name: payments, namespace: shop}
 spec: {hosts: [pay.example.com], resolution: DNS, ports: [{name: http, number: 80, protocol: HTTP}]}
 `
 
-func cronJob(name, schedule string) string {
+func cronJobYAML(name, schedule string) string {
 	return fmt.Sprintf(`apiVersion: batch/v1
 kind: CronJob
 metadata: {name: %[1]s, namespace: web}
@@ -72,30 +72,30 @@ spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountNam
 func TestTwoWeeksOfHistory(t *testing.T) {
 	t.Parallel()
 	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day
-	h := &history{now: time.Now()}
+	h := &sampleHistory{now: time.Now()}
 	// Prometheus missed the waypoint for three hours, nine days ago.
 	for pod, period := range map[string][2]time.Duration{"waypoint-1-a": {start, 9 * day}, "waypoint-2-b": {9*day - 3*time.Hour, 0}} {
-		h.add(`istio_build{component="proxy",namespace="shop",pod="`+pod+`"}`, period[0], period[1], 0)
+		h.addSeries(`istio_build{component="proxy",namespace="shop",pod="`+pod+`"}`, period[0], period[1], 0)
 		for _, host := range []string{"cart" + svc, "orders" + svc, "stock" + svc, "pay.example.com"} {
-			h.add(request("front", host, pod, 200), period[0], period[1], 5)
+			h.addSeries(requestSeries("front", host, pod, 200), period[0], period[1], 5)
 		}
 	}
-	h.add(`istio_build{component="ztunnel"}`, start, 0, 0)
-	h.add(request("monthly", "cart"+svc, "waypoint-1-a", 200), 10*day, 9*day, 0)
-	h.add(request("blocked", "cart"+svc, "waypoint-2-b", 403), day, 0, 1)
-	h.add(request("newcomer", "orders"+svc, "waypoint-2-b", 200), 2*day, 0, 1)
-	h.add(connection("opened", "spiffe://cluster.local/ns/shop/sa/waypoint", "cart"+svc, "cart", "-"), start, 0, 1)
-	h.add(connection("opened", web+"backup", "unknown", "cart", "-"), 12*day, 0, 0)
-	h.add(connection("opened", web+"scanner", "unknown", "cart", "-"), day, 0, 1)
-	h.add(connection("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
-	h.add(connection("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
+	h.addSeries(`istio_build{component="ztunnel"}`, start, 0, 0)
+	h.addSeries(requestSeries("monthly", "cart"+svc, "waypoint-1-a", 200), 10*day, 9*day, 0)
+	h.addSeries(requestSeries("blocked", "cart"+svc, "waypoint-2-b", 403), day, 0, 1)
+	h.addSeries(requestSeries("newcomer", "orders"+svc, "waypoint-2-b", 200), 2*day, 0, 1)
+	h.addSeries(connectionSeries("opened", "spiffe://cluster.local/ns/shop/sa/waypoint", "cart"+svc, "cart", "-"), start, 0, 1)
+	h.addSeries(connectionSeries("opened", web+"backup", "unknown", "cart", "-"), 12*day, 0, 0)
+	h.addSeries(connectionSeries("opened", web+"scanner", "unknown", "cart", "-"), day, 0, 1)
+	h.addSeries(connectionSeries("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
+	h.addSeries(connectionSeries("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
 
 	w := newWorkspace(t)
 	w.write("samples.txt", h.String()+"# EOF\n")
 	testutil.NoError(t, w.try("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
 	// The limit is too low for a whole day, so the slices must be split.
 	w.startPrometheus("", "--query.max-samples=600")
-	w.write("mesh/mesh.yaml", namespace("shop")+service("cart")+service("orders")+service("stock")+service("idle")+serviceEntry)
+	w.write("mesh/mesh.yaml", namespaceYAML("shop")+serviceYAML("cart")+serviceYAML("orders")+serviceYAML("stock")+serviceYAML("idle")+serviceEntryYAML)
 	w.write("policies/shop.yaml", "")
 	observe, suggest, ready := guideCommands(t)
 	testutil.NoError(t, w.try(observe, 0, "reading metrics: "))
@@ -123,7 +123,7 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 	payments := ready + " --for ServiceEntry/shop/payments"
 	w.expect(payments, 0)
 	w.expect(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL", "Prometheus has no metrics for the waypoint from")
-	w.write("jobs/jobs.yaml", cronJob("report", "0 3 1 * *")+cronJob("nightly", "@daily")+cronJob("front", "@yearly"))
+	w.write("jobs/jobs.yaml", cronJobYAML("report", "0 3 1 * *")+cronJobYAML("nightly", "@daily")+cronJobYAML("front", "@yearly"))
 	w.expect(payments+" -f jobs/", 2, "CronJob web/report")
 	w.expect(payments+" -f jobs/ --ignore-cronjob web/report", 0)
 	w.write("deny/all.yaml", `apiVersion: security.istio.io/v1

@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
-const echo = `---
+const echoServiceYAML = `---
 apiVersion: v1
 kind: Service
 metadata: {name: echo-v1}
@@ -30,10 +30,10 @@ spec: {serviceAccountName: echo}
 `
 
 // startPod starts a waypoint and makes it the only target of Prometheus.
-func startPod(t *testing.T, w *workspace, name string) *fake.Mesh {
+func startWaypointPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	t.Helper()
 	m := fake.Start(t, fake.Options{})
-	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", Level: new(slog.LevelVar)}, admin.Options{
+	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
@@ -44,9 +44,9 @@ func startPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 	return m
 }
 
-func call(t *testing.T, m *fake.Mesh, client string) int {
+func callEcho(t *testing.T, m *fake.Mesh, client string) int {
 	t.Helper()
-	c := m.Client(client).HTTP("10.96.0.11:80", false)
+	c := m.Client(client).HTTPClient("10.96.0.11:80", false)
 	defer c.CloseIdleConnections()
 	resp, err := c.Get("http://echo-v1/") //nolint:noctx // The client has a timeout.
 	testutil.NoError(t, err)
@@ -61,7 +61,7 @@ func call(t *testing.T, m *fake.Mesh, client string) int {
 func TestFromNoPolicyToEnforcement(t *testing.T) {
 	t.Parallel()
 	w := newWorkspace(t)
-	w.write("mesh/mesh.yaml", namespace("default")+echo)
+	w.write("mesh/mesh.yaml", namespaceYAML("default")+echoServiceYAML)
 	w.write("policies/shop.yaml", "")
 	w.write("targets.json", "[]")
 	w.startPrometheus(`scrape_configs:
@@ -76,14 +76,14 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 		})
 	}
 	t.Run("first pod", func(t *testing.T) {
-		if status := call(t, startPod(t, w, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
+		if status := callEcho(t, startWaypointPod(t, w, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
 			t.Fatal(status)
 		}
 		observed("curl")
 	})
 
-	m := startPod(t, w, "waypoint-6d4f-bbbbb")
-	call(t, m, "sleep")
+	m := startWaypointPod(t, w, "waypoint-6d4f-bbbbb")
+	callEcho(t, m, "sleep")
 	observed("sleep")
 	testutil.NoError(t, w.try(suggest, 0))
 	dryRun := w.read("policies/shop.yaml")
@@ -101,7 +101,7 @@ metadata: {name: no-admin}
 spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
 	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready+" -f paths/", 2, "CANNOT TELL", "depends on the path") })
 
-	if status := call(t, m, "sleep.other"); status != http.StatusOK {
+	if status := callEcho(t, m, "sleep.other"); status != http.StatusOK {
 		t.Fatalf("a dry-run policy resulted in status %d", status)
 	}
 	fake.Eventually(t, "NOT YET", func() error {
@@ -110,13 +110,13 @@ spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], ru
 
 	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))
 	fake.Eventually(t, "the unknown caller is denied", func() error {
-		if status := call(t, m, "sleep.other"); status != http.StatusForbidden {
+		if status := callEcho(t, m, "sleep.other"); status != http.StatusForbidden {
 			return fmt.Errorf("status %d", status)
 		}
 		return nil
 	})
 	for _, client := range []string{"curl", "sleep"} {
-		if status := call(t, m, client); status != http.StatusOK {
+		if status := callEcho(t, m, client); status != http.StatusOK {
 			t.Errorf("%s: status %d after enforcement", client, status)
 		}
 	}

@@ -26,20 +26,20 @@ func TestMain(m *testing.M) {
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLog()) // It may not exist.
+	_ = os.Remove(fake.AccessLogPath()) // It may not exist.
 	os.Exit(code)
 }
 
 // A workspace is a user's directory and a Prometheus server.
 type workspace struct {
-	t           *testing.T
-	dir, binary string
-	prometheus  string // URL
+	t             *testing.T
+	dir, binary   string
+	prometheusURL string // URL
 }
 
 func newWorkspace(t *testing.T) *workspace {
 	t.Helper()
-	binary, err := proxyproc.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
 	return &workspace{t: t, dir: t.TempDir(), binary: binary}
 }
@@ -62,7 +62,7 @@ func (w *workspace) read(name string) string {
 // localhost:9090 is the test's server.
 func (w *workspace) run(command string) (output string, code int) {
 	w.t.Helper()
-	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheus)
+	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheusURL)
 	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.binary)
 	cmd.Dir = w.dir
 	out, err := cmd.CombinedOutput()
@@ -102,7 +102,7 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	testutil.NoError(t, errors.Join(err, l.Close()))
-	w.prometheus = "http://" + l.Addr().String()
+	w.prometheusURL = "http://" + l.Addr().String()
 	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d", "--web.listen-address="+l.Addr().String())
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
@@ -114,7 +114,7 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 		}
 	})
 	fake.Eventually(t, "Prometheus is ready", func() error {
-		resp, err := http.Get(w.prometheus + "/-/ready") //nolint:noctx // Eventually limits the time.
+		resp, err := http.Get(w.prometheusURL + "/-/ready") //nolint:noctx // Eventually limits the time.
 		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
 			err = errors.New(resp.Status)
 		}
@@ -140,7 +140,7 @@ func guideCommands(t *testing.T) (observe, suggest, ready string) {
 }
 
 // namespace returns a namespace with a waypoint.
-func namespace(name string) string {
+func namespaceYAML(name string) string {
 	return fmt.Sprintf(`apiVersion: v1
 kind: Namespace
 metadata: {name: %[1]s, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}

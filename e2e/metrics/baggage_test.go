@@ -15,18 +15,18 @@ import (
 
 // With AMBIENT_ENABLE_BAGGAGE istiod asks for the header baggage: a client that workload discovery does not know is who its ztunnel says,
 // and both ztunnels hear who the waypoint is. Nothing of that configuration is left out.
-func TestBaggage(t *testing.T) {
+func TestBaggageIdentifiesUnknownClient(t *testing.T) {
 	test.SetForTest(t, &features.EnableAmbientBaggage, true)
 	m := fake.Start(t, fake.Options{})
-	stranger := m.Client("curl")
-	stranger.Baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=caller,service.name=caller,service.version=v3"
-	askAsStranger(t, m, stranger, "echo-v1", "10.96.0.11:80")
+	unknownClient := m.Client("curl")
+	unknownClient.Baggage = "k8s.cluster.name=west,k8s.namespace.name=far,k8s.deployment.name=caller,service.name=caller,service.version=v3"
+	sendFromUnknownPod(t, m, unknownClient, "echo-v1", "10.96.0.11:80")
 	fake.Eventually(t, "the request is counted", func() error {
-		labels, _ := of(t, parse(t, registry(t, m)), "istio_requests_total", "echo-v1")
+		labels, _ := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_requests_total", "echo-v1")
 		if labels == nil {
 			return fmt.Errorf("no series")
 		}
-		differs(t, "istio_requests_total", labels, map[string]string{
+		checkLabels(t, "istio_requests_total", labels, map[string]string{
 			"source_workload": "caller", "source_app": "caller", "source_version": "v3", "source_canonical_service": "caller",
 			"source_canonical_revision": "v3", "source_cluster": "west",
 			"source_workload_namespace": "default", // the certificate's goes before what is said
@@ -36,13 +36,13 @@ func TestBaggage(t *testing.T) {
 	})
 	const waypoint = "k8s.pod.name=waypoint,service.name=waypoint,service.version=latest,k8s.namespace.name=default,k8s.cluster.name=Kubernetes,k8s.instance.name=waypoint"
 	for _, pod := range []string{"curl", "echo-v1"} {
-		if got := m.Pods[pod].Heard.Load(); got != waypoint {
+		if got := m.Pods[pod].PeerBaggage.Load(); got != waypoint {
 			t.Errorf("%s has heard %q, want %q", pod, got, waypoint)
 		}
 	}
-	for _, e := range m.Server.Report().Entries {
+	for _, e := range m.Server.Report().UnsupportedFields {
 		if e.Class.String() != "inert" && e.Class.String() != "honoured" && (strings.Contains(e.Path, "peer_metadata") || strings.Contains(e.Path, "TunnelingConfig")) {
-			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Why)
+			t.Errorf("census: %v %s: %s", e.Class, e.Path, e.Reason)
 		}
 	}
 }
@@ -61,13 +61,13 @@ spec:
   host: echo-v1.default.svc.cluster.local
   trafficPolicy: {tls: {mode: SIMPLE, sni: app.example, insecureSkipVerify: true}}
 `})
-	resp, err := m.Client("sleep").HTTP("10.96.0.11:80", false).Get("http://echo-v1/")
+	resp, err := m.Client("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}
-	for _, r := range m.Server.Report().Refusals {
+	for _, r := range m.Server.Report().FailedParts {
 		t.Errorf("%s: %s", r.Resource, r.Reason)
 	}
 }

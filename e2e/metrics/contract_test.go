@@ -12,36 +12,36 @@ import (
 // share nothing with the code that is tested: a name that changes there is missed here. Users' dashboards, alerts and recording rules
 // are made of these names.
 const (
-	contractPeers = "reporter source_workload source_canonical_service source_canonical_revision source_workload_namespace source_principal " +
+	contractPeerLabels = "reporter source_workload source_canonical_service source_canonical_revision source_workload_namespace source_principal " +
 		"source_app source_version source_cluster destination_workload destination_workload_namespace destination_principal destination_app " +
 		"destination_version destination_service destination_canonical_service destination_canonical_revision destination_service_name " +
 		"destination_service_namespace destination_cluster"
-	contractHTTP = contractPeers + " request_protocol response_code grpc_response_status response_flags connection_security_policy"
-	contractTCP  = contractPeers + " request_protocol response_flags connection_security_policy"
+	contractHTTPLabels = contractPeerLabels + " request_protocol response_code grpc_response_status response_flags connection_security_policy"
+	contractTCPLabels  = contractPeerLabels + " request_protocol response_flags connection_security_policy"
 
 	// contractBounds are Envoy's default bounds of buckets, as they are written.
-	contractBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 3600000 +Inf"
+	contractBucketBounds = "0.5 1 5 10 25 50 100 250 500 1000 2500 5000 10000 30000 60000 300000 600000 1800000 3600000 +Inf"
 )
 
 var contractMetrics = []struct {
 	name, kind, labels string
 }{
 	{"istio_build", "gauge", "component tag"},
-	{"istio_request_bytes", "histogram", contractHTTP},
-	{"istio_request_duration_milliseconds", "histogram", contractHTTP},
-	{"istio_request_messages_total", "counter", contractPeers},
-	{"istio_requests_total", "counter", contractHTTP},
-	{"istio_response_bytes", "histogram", contractHTTP},
-	{"istio_response_messages_total", "counter", contractPeers},
-	{"istio_tcp_connections_closed_total", "counter", contractTCP},
-	{"istio_tcp_connections_opened_total", "counter", contractTCP},
-	{"istio_tcp_received_bytes_total", "counter", contractTCP},
-	{"istio_tcp_sent_bytes_total", "counter", contractTCP},
+	{"istio_request_bytes", "histogram", contractHTTPLabels},
+	{"istio_request_duration_milliseconds", "histogram", contractHTTPLabels},
+	{"istio_request_messages_total", "counter", contractPeerLabels},
+	{"istio_requests_total", "counter", contractHTTPLabels},
+	{"istio_response_bytes", "histogram", contractHTTPLabels},
+	{"istio_response_messages_total", "counter", contractPeerLabels},
+	{"istio_tcp_connections_closed_total", "counter", contractTCPLabels},
+	{"istio_tcp_connections_opened_total", "counter", contractTCPLabels},
+	{"istio_tcp_received_bytes_total", "counter", contractTCPLabels},
+	{"istio_tcp_sent_bytes_total", "counter", contractTCPLabels},
 }
 
 // contractOthers are metrics beside Istio's own that something reads: Istio's dashboards, Kiali, istioctl, the readiness probe (by the
 // names that Envoy's text has), hosted Grafana's list of what it keeps.
-var contractOthers = []string{
+var contractOtherMetrics = []string{
 	"envoy_cluster_upstream_cx_active", // {cluster_name="xds-grpc"}: the control plane dashboard
 	"envoy_cluster_manager_cds_update_success", "envoy_cluster_manager_cds_update_rejected",
 	"envoy_listener_manager_lds_update_success", "envoy_listener_manager_lds_update_rejected", "envoy_listener_manager_workers_started",
@@ -53,7 +53,7 @@ var contractOthers = []string{
 	"istio_agent_process_resident_memory_bytes", "istio_agent_process_start_time_seconds", "istio_agent_process_virtual_memory_bytes",
 }
 
-func contract(t *testing.T, text string, families map[string]*dto.MetricFamily) {
+func checkContract(t *testing.T, text string, families map[string]*dto.MetricFamily) {
 	var names []string
 	for _, want := range contractMetrics {
 		names = append(names, want.name)
@@ -69,21 +69,21 @@ func contract(t *testing.T, text string, families map[string]*dto.MetricFamily) 
 			if got := labelNames(m); got != want.labels {
 				t.Errorf("%s has labels\n  %s\nwant\n  %s", want.name, got, want.labels)
 			}
-			contractValues(t, want.name, m)
+			checkLabelValues(t, want.name, m)
 		}
 		if !strings.Contains(text, "# TYPE "+want.name+" "+want.kind+"\n") || strings.Contains(text, "# HELP "+want.name+" ") {
 			t.Errorf("%s: not one TYPE line and no HELP line, as from Envoy", want.name)
 		}
 		if want.kind == "histogram" {
-			if got := bounds(text, want.name); got != contractBounds {
-				t.Errorf("%s has buckets\n  %s\nwant\n  %s", want.name, got, contractBounds)
+			if got := bucketBounds(text, want.name); got != contractBucketBounds {
+				t.Errorf("%s has buckets\n  %s\nwant\n  %s", want.name, got, contractBucketBounds)
 			}
 		}
 	}
 	if got := istioFamilies(families); !slices.Equal(got, names) {
 		t.Errorf("the metrics of Istio are %q, want %q", got, names)
 	}
-	for _, name := range contractOthers {
+	for _, name := range contractOtherMetrics {
 		if families[name] == nil {
 			t.Errorf("%s is missing", name)
 		}
@@ -99,16 +99,16 @@ func labelNames(m *dto.Metric) string {
 }
 
 // contractValues checks what is not known beforehand: nothing is empty, and what has a fixed set of values has one of them.
-func contractValues(t *testing.T, metric string, m *dto.Metric) {
+func checkLabelValues(t *testing.T, metric string, m *dto.Metric) {
 	t.Helper()
-	one := map[string][]string{
+	allowedValues := map[string][]string{
 		"reporter": {"waypoint"}, "request_protocol": {"http", "grpc", "tcp"}, "connection_security_policy": {"mutual_tls", "none", "unknown"},
 		"component": {"proxy"},
 	}
 	value := map[string]string{}
 	for _, l := range m.GetLabel() {
 		value[l.GetName()] = l.GetValue()
-		if set := one[l.GetName()]; set != nil && !slices.Contains(set, l.GetValue()) {
+		if set := allowedValues[l.GetName()]; set != nil && !slices.Contains(set, l.GetValue()) {
 			t.Errorf("%s: %s is %q", metric, l.GetName(), l.GetValue())
 		}
 	}
@@ -121,7 +121,7 @@ func contractValues(t *testing.T, metric string, m *dto.Metric) {
 }
 
 // bounds are the values of le of a histogram's first series, as they are written.
-func bounds(text, name string) string {
+func bucketBounds(text, name string) string {
 	var out []string
 	for line := range strings.Lines(text) {
 		if !strings.HasPrefix(line, name+"_bucket{") {

@@ -11,7 +11,7 @@ import (
 )
 
 // definitions are metrics of a user's own. No other resource than an EnvoyFilter brings them to a waypoint.
-const definitions = `
+const customMetricFilter = `
 apiVersion: networking.istio.io/v1alpha3
 kind: EnvoyFilter
 metadata: {name: metrics}
@@ -35,21 +35,21 @@ spec:
 `
 
 func TestDefinitions(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: definitions})
-	resp, err := m.Client("sleep").HTTP("10.96.0.11:80", false).Get("http://echo-v1/")
+	m := fake.Start(t, fake.Options{Manifests: customMetricFilter})
+	resp, err := m.Client("sleep").HTTPClient("10.96.0.11:80", false).Get("http://echo-v1/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	fake.Eventually(t, "the metric is there", func() error {
-		if text := registry(t, m); !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
+		if text := scrapeRegistry(t, m); !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
 			return fmt.Errorf("not in\n%s", text)
 		}
 		return nil
 	})
-	for _, e := range m.Server.Report().Entries {
+	for _, e := range m.Server.Report().UnsupportedFields {
 		if strings.HasPrefix(e.Path, "stats.") { // the filter's messages
-			t.Errorf("census: %s: %s", e.Path, e.Why)
+			t.Errorf("census: %s: %s", e.Path, e.Reason)
 		}
 	}
 }

@@ -19,40 +19,40 @@ import (
 )
 
 // dashboard is what a Grafana dashboard has that concerns us.
-type dashboard struct {
-	Title      string  `json:"title"`
-	Panels     []panel `json:"panels"`
+type grafanaDashboard struct {
+	Title      string         `json:"title"`
+	Panels     []grafanaPanel `json:"panels"`
 	Templating struct {
-		List []variable `json:"list"`
+		List []grafanaVariable `json:"list"`
 	} `json:"templating"`
 }
 
-type panel struct {
-	Title   string  `json:"title"`
-	Panels  []panel `json:"panels"` // of a row
+type grafanaPanel struct {
+	Title   string         `json:"title"`
+	Panels  []grafanaPanel `json:"panels"` // of a row
 	Targets []struct {
 		Expr string `json:"expr"`
 	} `json:"targets"`
 }
 
-type variable struct {
+type grafanaVariable struct {
 	Name, Type string
 	Query      any
 }
 
 // question is one query of a dashboard, with the title of its panel.
-type question struct{ panel, expr string }
+type dashboardQuery struct{ panel, expr string }
 
-func readDashboard(t *testing.T, b []byte) (title string, questions []question) {
+func readDashboard(t *testing.T, b []byte) (title string, queries []dashboardQuery) {
 	t.Helper()
-	var d dashboard
+	var d grafanaDashboard
 	testutil.NoError(t, json.Unmarshal(b, &d))
-	var walk func([]panel)
-	walk = func(list []panel) {
+	var walk func([]grafanaPanel)
+	walk = func(list []grafanaPanel) {
 		for _, p := range list {
 			for _, target := range p.Targets {
 				if target.Expr != "" {
-					questions = append(questions, question{p.Title, target.Expr})
+					queries = append(queries, dashboardQuery{p.Title, target.Expr})
 				}
 			}
 			walk(p.Panels)
@@ -65,15 +65,15 @@ func readDashboard(t *testing.T, b []byte) (title string, questions []question) 
 			text, isText = object["query"].(string)
 		}
 		if rest, ok := strings.CutPrefix(text, "query_result("); isText && ok && v.Type == "query" {
-			questions = append(questions, question{"variable " + v.Name, strings.TrimSuffix(rest, ")")})
+			queries = append(queries, dashboardQuery{"variable " + v.Name, strings.TrimSuffix(rest, ")")})
 		}
 	}
-	return d.Title, questions
+	return d.Title, queries
 }
 
 // fill puts what a user would choose for the variables of Istio's dashboards. The variable for the reporter offers source and
 // destination; waypoint is typed in, or given in the address (var-qrep=waypoint).
-func fill(expr string) string {
+func fillVariables(expr string) string {
 	return strings.NewReplacer(`source_workload=~"$workload"`, `source_workload=~"sleep"`, "$__rate_interval", "1m", "$__interval", "1m", "$qrep", "waypoint", "$service", "echo-v2.default.svc.cluster.local",
 		"$srcns", ".*", "$srcwl", ".*", "$srccluster", ".*", "$dstns", ".*", "$dstwl", ".*", "$dstcluster", ".*", "$dstsvc", ".*",
 		"$namespace", "default", "$workload", "echo-v2", "$adhoc", "").Replace(expr)
@@ -81,35 +81,35 @@ func fill(expr string) string {
 
 // notOurs says why a query gets nothing from a waypoint, "" if it should. All its metrics have to be there, so one that is not ours is enough,
 // save in `a or b`.
-func notOurs(expr string) (string, error) {
+func inapplicableReason(expr string) (string, error) {
 	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
 	if err != nil {
 		return "", fmt.Errorf("%s: %w", expr, err)
 	}
-	return whyNot(e), nil
+	return nodeInapplicableReason(e), nil
 }
 
-func whyNot(e parser.Node) string {
+func nodeInapplicableReason(e parser.Node) string {
 	if b, ok := e.(*parser.BinaryExpr); ok && b.Op == parser.LOR {
-		if l := whyNot(b.LHS); l != "" {
-			if r := whyNot(b.RHS); r != "" {
+		if l := nodeInapplicableReason(b.LHS); l != "" {
+			if r := nodeInapplicableReason(b.RHS); r != "" {
 				return l
 			}
 		}
 		return ""
 	}
 	if v, ok := e.(*parser.VectorSelector); ok {
-		return selectorNot(v)
+		return selectorInapplicableReason(v)
 	}
 	for child := range parser.ChildrenIter(e) {
-		if why := whyNot(child); why != "" {
-			return why
+		if reason := nodeInapplicableReason(child); reason != "" {
+			return reason
 		}
 	}
 	return ""
 }
 
-func selectorNot(v *parser.VectorSelector) string {
+func selectorInapplicableReason(v *parser.VectorSelector) string {
 	switch {
 	case strings.HasPrefix(v.Name, "envoy_wasm_"):
 		return "no Wasm is run"
@@ -150,19 +150,19 @@ func selectorNot(v *parser.VectorSelector) string {
 func TestIstioDashboards(t *testing.T) {
 	const script = "testdata/traffic.txt"
 	m := fake.RunFixture(t, script)
-	a := ports(t, m)
+	a := startAdmin(t, m)
 	p := startPrometheus(t, a, istioJob, "envoy-stats")
-	p.await(1, p.started)
-	m.Requests(script)
-	p.await(2, time.Now())
+	p.waitForScrapes(1, p.started)
+	m.ReplayRequests(script)
+	p.waitForScrapes(2, time.Now())
 
 	// Both ports were scraped, and gave the same.
 	for _, job := range []string{istioJob, "envoy-stats"} {
-		if len(p.series(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
+		if len(p.labelSets(`sum by (response_code) (istio_requests_total{job="`+job+`"})`)) < 5 {
 			t.Errorf("job %s: few requests", job)
 		}
 	}
-	if len(p.series(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 || len(p.series(`istio_agent_go_goroutines{job="`+istioJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
+	if len(p.labelSets(`istio_agent_go_goroutines{job="envoy-stats"}`)) != 0 || len(p.labelSets(`istio_agent_go_goroutines{job="`+istioJob+`",pod="waypoint-abc",namespace="default"}`)) != 1 {
 		t.Error("the agent's metrics are on 15020 alone")
 	}
 
@@ -183,34 +183,34 @@ func TestIstioDashboards(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			b, err := os.ReadFile(file) //nolint:gosec // Istio's source
 			testutil.NoError(t, err)
-			_, questions := readDashboard(t, b)
-			answered, others := 0, map[string]int{}
-			for _, q := range questions {
-				expr := fill(q.expr)
-				why, err := notOurs(expr)
+			_, queries := readDashboard(t, b)
+			withData, others := 0, map[string]int{}
+			for _, q := range queries {
+				expr := fillVariables(q.expr)
+				reason, err := inapplicableReason(expr)
 				testutil.NoError(t, err)
-				got := len(p.series(expr))
+				got := len(p.labelSets(expr))
 				switch {
-				case why != "":
-					others[why]++
+				case reason != "":
+					others[reason]++
 				case got == 0:
 					t.Errorf("%s: no data: %s", q.panel, expr)
 				default:
-					answered++
+					withData++
 				}
 			}
-			if answered < least[name] {
-				t.Errorf("only %d queries have data", answered)
+			if withData < least[name] {
+				t.Errorf("only %d queries have data", withData)
 			}
-			t.Logf("%d queries have data; others are not of a waypoint: %v", answered, others)
+			t.Logf("%d queries have data; others are not of a waypoint: %v", withData, others)
 		})
 	}
-	t.Run("Kiali", func(t *testing.T) { kiali(t, p) })
+	t.Run("Kiali", func(t *testing.T) { checkKialiQueries(t, p) })
 }
 
 // kiali asks what Kiali asks Prometheus for its graph, its metrics tabs and its health, in its words: every label that it groups by
 // must have a value, since it drops edges without.
-func kiali(t *testing.T, p *server) {
+func checkKialiQueries(t *testing.T, p *promServer) {
 	const (
 		from  = "source_cluster,source_workload_namespace,source_workload,source_canonical_service,source_canonical_revision"
 		to    = "destination_cluster,destination_service_namespace,destination_service,destination_service_name,destination_workload_namespace,destination_workload,destination_canonical_service,destination_canonical_revision"
@@ -218,10 +218,10 @@ func kiali(t *testing.T, p *server) {
 		tcp   = from + "," + to + ",response_flags"
 		scope = `reporter=~"waypoint|source",app!="ztunnel"`
 	)
-	ask := func(by, format string, args ...any) {
+	checkQuery := func(by, format string, args ...any) {
 		t.Helper()
 		text := fmt.Sprintf(format, args...)
-		got := p.series(text)
+		got := p.labelSets(text)
 		if len(got) == 0 {
 			t.Errorf("no data: %s", text)
 		}
@@ -236,28 +236,28 @@ func kiali(t *testing.T, p *server) {
 		}
 	}
 	for _, direction := range []string{`destination_service_namespace="default"`, `source_workload_namespace="default"`, `source_workload_namespace!="default",destination_workload_namespace="default"`} {
-		ask(from, `sum(rate(istio_requests_total{%s,%s}[60s])) by (%s) > 0`, scope, direction, from)
+		checkQuery(from, `sum(rate(istio_requests_total{%s,%s}[60s])) by (%s) > 0`, scope, direction, from)
 	}
-	ask(http, `sum(rate(istio_requests_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, http)
-	ask(tcp, `sum(rate(istio_tcp_sent_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
-	ask(tcp, `sum(rate(istio_tcp_received_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
-	ask(from+","+to, `sum(rate(istio_request_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
-	ask(from+","+to, `sum(rate(istio_response_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
-	ask("source_principal,destination_principal,connection_security_policy",
+	checkQuery(http, `sum(rate(istio_requests_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, http)
+	checkQuery(tcp, `sum(rate(istio_tcp_sent_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
+	checkQuery(tcp, `sum(rate(istio_tcp_received_bytes_total{%s,destination_service_namespace="default"}[60s])) by (%s) > 0`, scope, tcp)
+	checkQuery(from+","+to, `sum(rate(istio_request_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
+	checkQuery(from+","+to, `sum(rate(istio_response_messages_total{%s}[60s])) by (%s,%s) > 0`, scope, from, to)
+	checkQuery("source_principal,destination_principal,connection_security_policy",
 		`sum(rate(istio_requests_total{%s}[60s])) by (source_principal,destination_principal,connection_security_policy) > 0`, scope)
 	for _, quantile := range []string{"0.5", "0.95", "0.99", "0.999"} {
-		ask(to, `histogram_quantile(%s, sum(rate(istio_request_duration_milliseconds_bucket{%s,destination_service_namespace="default"}[60s])) by (le,%s)) > 0`, quantile, scope, to)
+		checkQuery(to, `histogram_quantile(%s, sum(rate(istio_request_duration_milliseconds_bucket{%s,destination_service_namespace="default"}[60s])) by (le,%s)) > 0`, quantile, scope, to)
 	}
-	ask(to, `sum(rate(istio_request_duration_milliseconds_sum{%s}[60s])) by (%s) / sum(rate(istio_request_duration_milliseconds_count{%s}[60s])) by (%s)`, scope, to, scope, to)
+	checkQuery(to, `sum(rate(istio_request_duration_milliseconds_sum{%s}[60s])) by (%s) / sum(rate(istio_request_duration_milliseconds_count{%s}[60s])) by (%s)`, scope, to, scope, to)
 	for _, metric := range []string{"istio_request_bytes", "istio_response_bytes"} {
-		ask("request_protocol", `histogram_quantile(0.9, sum(rate(%s_bucket{%s}[60s])) by (le,request_protocol))`, metric, scope)
-		ask("request_protocol", `sum(rate(%s_sum{%s}[60s])) by (request_protocol)`, metric, scope)
+		checkQuery("request_protocol", `histogram_quantile(0.9, sum(rate(%s_bucket{%s}[60s])) by (le,request_protocol))`, metric, scope)
+		checkQuery("request_protocol", `sum(rate(%s_sum{%s}[60s])) by (request_protocol)`, metric, scope)
 	}
 	for _, metric := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total"} {
-		ask("destination_workload", `sum(rate(%s{%s}[60s])) by (destination_workload) > 0`, metric, scope)
+		checkQuery("destination_workload", `sum(rate(%s{%s}[60s])) by (destination_workload) > 0`, metric, scope)
 	}
 	// Its "Envoy" tab is found by the first of these.
 	for _, metric := range []string{"envoy_server_uptime", "envoy_server_memory_allocated", "envoy_server_memory_heap_size"} {
-		ask("pod", `sum(%s{namespace="default"}) by (pod)`, metric)
+		checkQuery("pod", `sum(%s{namespace="default"}) by (pod)`, metric)
 	}
 }

@@ -16,20 +16,20 @@ import (
 )
 
 // traffic carries out testdata/traffic.txt and then a request of a pod that workload discovery does not know (any more).
-func traffic(t *testing.T) *fake.Mesh {
+func runTraffic(t *testing.T) *fake.Mesh {
 	t.Helper()
 	m := fake.RunFixture(t, "testdata/traffic.txt")
-	before := requestsIn(t, m)
-	askAsStranger(t, m, m.Client("curl"), "echo-v2", "10.96.0.12:80")
+	before := recordedRequestCount(t, m)
+	sendFromUnknownPod(t, m, m.Client("curl"), "echo-v2", "10.96.0.12:80")
 	fake.Eventually(t, "the last request is counted", func() error {
-		if n := requestsIn(t, m); n <= before {
+		if n := recordedRequestCount(t, m); n <= before {
 			return fmt.Errorf("%d are", n)
 		}
 		return nil
 	})
 	fake.Eventually(t, "the TCP sessions are counted as closed", func() error {
 		closed := 0.0
-		for _, s := range parse(t, registry(t, m))["istio_tcp_connections_closed_total"].GetMetric() {
+		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_tcp_connections_closed_total"].GetMetric() {
 			closed += s.GetCounter().GetValue()
 		}
 		if closed < 3 {
@@ -41,9 +41,9 @@ func traffic(t *testing.T) *fake.Mesh {
 }
 
 // requestsIn is how many requests are in all metrics of requests. A request gets there after its answer, and into one after the other.
-func requestsIn(t *testing.T, m *fake.Mesh) uint64 {
+func recordedRequestCount(t *testing.T, m *fake.Mesh) uint64 {
 	t.Helper()
-	families, least := parse(t, registry(t, m)), uint64(math.MaxUint64)
+	families, least := parseMetrics(t, scrapeRegistry(t, m)), uint64(math.MaxUint64)
 	for _, name := range []string{"istio_requests_total", "istio_request_duration_milliseconds", "istio_request_bytes", "istio_response_bytes"} {
 		n := uint64(0)
 		for _, s := range families[name].GetMetric() {
@@ -55,7 +55,7 @@ func requestsIn(t *testing.T, m *fake.Mesh) uint64 {
 }
 
 // registry is what the proxy's port would give.
-func registry(t *testing.T, m *fake.Mesh) string {
+func scrapeRegistry(t *testing.T, m *fake.Mesh) string {
 	t.Helper()
 	var b strings.Builder
 	testutil.NoError(t, m.Server.Registry().WriteProxy(&b))
@@ -64,17 +64,17 @@ func registry(t *testing.T, m *fake.Mesh) string {
 
 // What ports 15020 and 15090 say after the traffic.
 func TestScrape(t *testing.T) {
-	a := ports(t, traffic(t))
-	all := merged(t, a)
-	families := parse(t, all)
-	t.Run("golden", func(t *testing.T) { golden(t, families) })
-	t.Run("contract", func(t *testing.T) { contract(t, all, families) })
+	a := startAdmin(t, runTraffic(t))
+	all := scrapeMerged(t, a)
+	families := parseMetrics(t, all)
+	t.Run("golden", func(t *testing.T) { checkGolden(t, families) })
+	t.Run("contract", func(t *testing.T) { checkContract(t, all, families) })
 	t.Run("15090", func(t *testing.T) {
 		// The same of the proxy, and nothing of the agent.
-		proxy := parse(t, get(t, "http://"+a.PrometheusAddr().String()+"/stats/prometheus"))
+		proxy := parseMetrics(t, httpGet(t, "http://"+a.PrometheusAddr().String()+"/stats/prometheus"))
 		for name := range families {
-			if _, there := proxy[name]; there == strings.HasPrefix(name, "istio_agent_") {
-				t.Errorf("%s there: %v", name, there)
+			if _, present := proxy[name]; present == strings.HasPrefix(name, "istio_agent_") {
+				t.Errorf("%s there: %v", name, present)
 			}
 		}
 	})
@@ -82,12 +82,12 @@ func TestScrape(t *testing.T) {
 
 // golden compares every label set of Istio's standard metrics, and every other metric by name, with testdata/metrics.txt. A
 // difference is a difference in what dashboards show: run with -update only if that is meant.
-func golden(t *testing.T, families map[string]*dto.MetricFamily) {
+func checkGolden(t *testing.T, families map[string]*dto.MetricFamily) {
 	var b strings.Builder
 	b.WriteString("What port 15020 says after traffic.txt. Label sets are written one to a paragraph, with the metrics that have them; of histograms, the\n" +
 		"number of observations. Other metrics that Istio's proxy has are listed by name, type and labels.\n\n")
-	goldenIstio(&b, families)
-	goldenOthers(&b, families)
+	writeIstioMetrics(&b, families)
+	writeOtherMetrics(&b, families)
 	const file = "testdata/metrics.txt"
 	if *update {
 		testutil.NoError(t, os.WriteFile(file, []byte(b.String()), 0o600))
@@ -100,12 +100,12 @@ func golden(t *testing.T, families map[string]*dto.MetricFamily) {
 }
 
 // goldenIstio writes the label sets of Istio's metrics.
-func goldenIstio(b *strings.Builder, families map[string]*dto.MetricFamily) {
+func writeIstioMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	sets := map[string][]string{} // labels → metrics
 	for _, name := range istioFamilies(families) {
 		f := families[name]
 		for _, m := range f.GetMetric() {
-			labels := labelText(m)
+			labels := formatLabels(m)
 			value := ""
 			switch f.GetType() {
 			case dto.MetricType_COUNTER:
@@ -140,7 +140,7 @@ func goldenIstio(b *strings.Builder, families map[string]*dto.MetricFamily) {
 }
 
 // labelText writes labels in four lines: the source, the destination's workload, the service, and the rest.
-func labelText(m *dto.Metric) string {
+func formatLabels(m *dto.Metric) string {
 	var lines [4][]string
 	for _, l := range m.GetLabel() {
 		i := 3
@@ -165,7 +165,7 @@ func labelText(m *dto.Metric) string {
 
 // goldenOthers lists the other families that Istio's proxy has too. Those of the Go runtime and the process are as many as the version
 // of Go has; waypoint_* are ours alone, and our dashboard is checked against them.
-func goldenOthers(b *strings.Builder, families map[string]*dto.MetricFamily) {
+func writeOtherMetrics(b *strings.Builder, families map[string]*dto.MetricFamily) {
 	for _, name := range slices.Sorted(maps.Keys(families)) {
 		f := families[name]
 		runtime := strings.HasPrefix(name, "istio_agent_go_") || strings.HasPrefix(name, "istio_agent_process_")

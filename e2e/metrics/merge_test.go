@@ -78,31 +78,31 @@ spec:
 // show. Names that Prometheus does not take are made ones that it does.
 func TestMergedTelemetry(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: mergedTelemetry})
-	resp, err := m.Client("sleep").HTTP("10.96.0.12:80", false).Get("http://echo-v2/")
+	resp, err := m.Client("sleep").HTTPClient("10.96.0.12:80", false).Get("http://echo-v2/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, err)
 	testutil.NoError(t, resp.Body.Close())
 	fake.Eventually(t, "the request is counted", func() error {
-		if len(parse(t, registry(t, m))["istio_requests_total"].GetMetric()) == 0 {
+		if len(parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric()) == 0 {
 			return fmt.Errorf("no series")
 		}
 		return nil
 	})
-	families := parse(t, registry(t, m))
-	labels, _ := of(t, families, "istio_requests_total", "echo-v2")
-	differs(t, "istio_requests_total", labels, map[string]string{
+	families := parseMetrics(t, scrapeRegistry(t, m))
+	labels, _ := findSeries(t, families, "istio_requests_total", "echo-v2")
+	checkLabels(t, "istio_requests_total", labels, map[string]string{
 		"level": "namespace", "only_mesh": "yes", "source_cluster": "back",
 		"x_tenant": "unknown", "a_constant": "c", "destination_port": "80", "request_host": "echo-v2", "operation": "unknown", "not_a_bool": "unknown",
 		"sum": "2", "floating": "0.5", "served": "true", "agent": "go", "chain": "inbound-vip|80|http|echo-v2.default.svc.cluster.local",
 		"label": "sleep", "missing": "unknown", "port": "80", "took": "soon", "tls": "true", "nowhere": "false", "old_syntax": "unknown",
 	}, "taken_back", "destination_cluster", "x-tenant")
-	labels, _ = of(t, families, "istio_request_duration_milliseconds", "echo-v2")
-	differs(t, "istio_request_duration_milliseconds", labels, map[string]string{"level": "mesh", "taken_back": "yes"}, "source_cluster", "sum")
-	if _, s := of(t, families, "istio_request_bytes", "echo-v2"); s == nil {
+	labels, _ = findSeries(t, families, "istio_request_duration_milliseconds", "echo-v2")
+	checkLabels(t, "istio_request_duration_milliseconds", labels, map[string]string{"level": "mesh", "taken_back": "yes"}, "source_cluster", "sum")
+	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v2"); s == nil {
 		t.Error("istio_request_bytes is not switched on again")
 	}
-	if _, s := of(t, families, "istio_response_bytes", "echo-v2"); s != nil {
+	if _, s := findSeries(t, families, "istio_response_bytes", "echo-v2"); s != nil {
 		t.Error("istio_response_bytes is not switched off")
 	}
 }

@@ -22,8 +22,8 @@ import (
 
 // What a scraper says it understands: the text format, or what a Prometheus with default settings sends.
 const (
-	textOnly    = "text/plain;version=0.0.4"
-	openMetrics = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
+	acceptText        = "text/plain;version=0.0.4"
+	acceptOpenMetrics = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
 		"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 )
 
@@ -33,7 +33,7 @@ func statsURLs(a *admin.Server) map[string]string {
 }
 
 // ask returns what Prometheus' own parser makes of a port's answer: the values of series, and the exemplars.
-func ask(t *testing.T, url, accept string) (samples map[string]float64, exemplars []string) {
+func scrapeAndParse(t *testing.T, url, accept string) (samples map[string]float64, exemplars []string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
 	testutil.NoError(t, err)
@@ -76,12 +76,12 @@ func ask(t *testing.T, url, accept string) (samples map[string]float64, exemplar
 
 // OpenMetrics, which Prometheus asks for unless it is told otherwise, has the same series as the text format.
 func TestOpenMetricsHasTheSameSeries(t *testing.T) {
-	m := traffic(t)
-	a := ports(t, m)
-	merged(t, a) // so that what a scrape counts is there
+	m := runTraffic(t)
+	a := startAdmin(t, m)
+	scrapeMerged(t, a) // so that what a scrape counts is there
 	for port, url := range statsURLs(a) {
-		text, _ := ask(t, url, textOnly)
-		open, _ := ask(t, url, openMetrics)
+		text, _ := scrapeAndParse(t, url, acceptText)
+		open, _ := scrapeAndParse(t, url, acceptOpenMetrics)
 		for series := range text {
 			if _, ok := open[series]; !ok {
 				t.Errorf("%s: OpenMetrics lacks %s", port, series)
@@ -97,13 +97,13 @@ func TestOpenMetricsHasTheSameSeries(t *testing.T) {
 
 // Counters stay counters for whoever scrapes with Prometheus's code, whatever they are called. An OpenTelemetry collector does, and asks the same store for a metric's type: by its name, and else
 // without _total. What it does not find, or finds to be unknown, becomes a gauge.
-func TestCountersStayCounters(t *testing.T) {
-	m := traffic(t)
-	a := ports(t, m)
+func TestCounterMetadataIsFound(t *testing.T) {
+	m := runTraffic(t)
+	a := startAdmin(t, m)
 	p := startPrometheus(t, a, istioJob)
-	p.await(1, p.started)
+	p.waitForScrapes(1, p.started)
 	target, checked := p.scraper.TargetsActive()[istioJob][0], 0
-	for name, family := range parse(t, merged(t, a)) {
+	for name, family := range parseMetrics(t, scrapeMerged(t, a)) {
 		if family.GetType() != dto.MetricType_COUNTER {
 			continue
 		}
@@ -124,7 +124,7 @@ func TestCountersStayCounters(t *testing.T) {
 }
 
 // traced has all requests to echo-v1 traced. Nobody collects the spans, which is no concern of the metrics.
-const traced = `
+const tracedServiceYAML = `
 apiVersion: v1
 kind: Service
 metadata: {name: zipkin}
@@ -143,27 +143,27 @@ spec:
 
 // From a bucket of the latency histogram to the trace of a request that is in it.
 func TestExemplars(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: traced, MeshConfig: "extensionProviders: [{name: zipkin, zipkin: {service: zipkin.default.svc.cluster.local, port: 9411}}]"})
+	m := fake.Start(t, fake.Options{Manifests: tracedServiceYAML, MeshConfig: "extensionProviders: [{name: zipkin, zipkin: {service: zipkin.default.svc.cluster.local, port: 9411}}]"})
 	const trace = "0af7651916cd43dd8448eb211c80319c"
 	for _, address := range []string{"10.96.0.11:80", "10.96.0.12:80"} { // requests to the second are not traced
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://echo/", nil)
 		testutil.NoError(t, err)
 		req.Header.Set("b3", trace+"-b7ad6b7169203331-1")
-		resp, err := m.Client("sleep").HTTP(address, false).Do(req)
+		resp, err := m.Client("sleep").HTTPClient(address, false).Do(req)
 		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		testutil.NoError(t, err)
 		testutil.NoError(t, resp.Body.Close())
 	}
 	want := []string{`istio_request_duration_milliseconds_bucket of echo-v1 {trace_id="` + trace + `"}`}
-	for port, url := range statsURLs(ports(t, m)) {
+	for port, url := range statsURLs(startAdmin(t, m)) {
 		fake.Eventually(t, port+" leads to the trace", func() error {
-			if _, got := ask(t, url, openMetrics); !slices.Equal(got, want) {
+			if _, got := scrapeAndParse(t, url, acceptOpenMetrics); !slices.Equal(got, want) {
 				return fmt.Errorf("exemplars %q", got)
 			}
 			return nil
 		})
-		if _, got := ask(t, url, textOnly); len(got) > 0 {
+		if _, got := scrapeAndParse(t, url, acceptText); len(got) > 0 {
 			t.Errorf("%s: the text format has exemplars %q", port, got)
 		}
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // Telemetry resources as a user writes them, for the whole mesh and for single services.
-const overrides = `
+const telemetryOverridesYAML = `
 apiVersion: telemetry.istio.io/v1
 kind: Telemetry
 metadata: {name: mesh-default, namespace: istio-system}
@@ -88,7 +88,7 @@ spec:
     overrides: [{match: {metric: ALL_METRICS, mode: SERVER}, disabled: true}]
 `
 
-const silentService = `
+const metricsDisabledServiceYAML = `
 apiVersion: v1
 kind: Service
 metadata: {name: silent}
@@ -100,7 +100,7 @@ spec:
 `
 
 // of returns the labels of the series of a metric for a service, and fails if there is not exactly one.
-func of(t *testing.T, families map[string]*dto.MetricFamily, metric, service string) (labels map[string]string, series *dto.Metric) {
+func findSeries(t *testing.T, families map[string]*dto.MetricFamily, metric, service string) (labels map[string]string, series *dto.Metric) {
 	t.Helper()
 	for _, m := range families[metric].GetMetric() {
 		l := map[string]string{}
@@ -118,20 +118,20 @@ func of(t *testing.T, families map[string]*dto.MetricFamily, metric, service str
 	return labels, series
 }
 
-func differs(t *testing.T, what string, labels, want map[string]string, absent ...string) {
+func checkLabels(t *testing.T, description string, labels, want map[string]string, absent ...string) {
 	t.Helper()
 	if labels == nil {
-		t.Errorf("%s: not there", what)
+		t.Errorf("%s: not there", description)
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if labels[name] != want[name] {
-			t.Errorf("%s: %s is %q, want %q", what, name, labels[name], want[name])
+			t.Errorf("%s: %s is %q, want %q", description, name, labels[name], want[name])
 		}
 	}
 	for _, name := range absent {
-		if v, there := labels[name]; there {
-			t.Errorf("%s: %s is there: %q", what, name, v)
+		if v, present := labels[name]; present {
+			t.Errorf("%s: %s is there: %q", description, name, v)
 		}
 	}
 }
@@ -139,11 +139,11 @@ func differs(t *testing.T, what string, labels, want map[string]string, absent .
 // A Telemetry resource adds labels by CEL expressions, replaces and removes them, and switches metrics off; what is for the client's
 // side only does not concern a waypoint. Other services have none of it, and when the resource goes so does what it did.
 func TestTelemetryOverrides(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: silentService + overrides})
+	m := fake.Start(t, fake.Options{Manifests: metricsDisabledServiceYAML + telemetryOverridesYAML})
 	c := m.Client("sleep")
 	request := func(address, url string) {
 		t.Helper()
-		resp, err := c.HTTP(address, false).Get(url)
+		resp, err := c.HTTPClient(address, false).Get(url)
 		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		testutil.NoError(t, err)
@@ -155,44 +155,44 @@ func TestTelemetryOverrides(t *testing.T) {
 
 	var families map[string]*dto.MetricFamily
 	fake.Eventually(t, "both requests are counted", func() error {
-		families = parse(t, registry(t, m))
+		families = parseMetrics(t, scrapeRegistry(t, m))
 		if n := len(families["istio_requests_total"].GetMetric()); n != 2 {
 			return fmt.Errorf("%d series", n)
 		}
 		return nil
 	})
-	labels, _ := of(t, families, "istio_requests_total", "echo-v1")
-	differs(t, "istio_requests_total of echo-v1", labels, map[string]string{
+	labels, _ := findSeries(t, families, "istio_requests_total", "echo-v1")
+	checkLabels(t, "istio_requests_total of echo-v1", labels, map[string]string{
 		"mesh": "blue", "method": "GET", "path": "/a/b", "host": "shop.example", "tenant": "unknown", "has_tenant": "no", "outcome": "good",
 		"caller": "sleep", "callee": "echo-v1", "principal": "spiffe://cluster.local/ns/default/sa/sleep", "nonsense": "unknown",
 		"source_version": "overridden", "source_workload": "sleep", "response_code": "200",
 	}, "source_app", "source_canonical_revision", "client_only")
-	labels, _ = of(t, families, "istio_requests_total", "echo-v2")
-	differs(t, "istio_requests_total of echo-v2", labels, map[string]string{"mesh": "blue", "source_app": "sleep", "source_version": "v7"}, "method")
-	labels, _ = of(t, families, "istio_request_duration_milliseconds", "echo-v1")
-	differs(t, "istio_request_duration_milliseconds of echo-v1", labels, map[string]string{"mesh": "blue", "source_app": "sleep"}, "destination_principal", "method")
-	if _, s := of(t, families, "istio_request_bytes", "echo-v1"); s != nil {
+	labels, _ = findSeries(t, families, "istio_requests_total", "echo-v2")
+	checkLabels(t, "istio_requests_total of echo-v2", labels, map[string]string{"mesh": "blue", "source_app": "sleep", "source_version": "v7"}, "method")
+	labels, _ = findSeries(t, families, "istio_request_duration_milliseconds", "echo-v1")
+	checkLabels(t, "istio_request_duration_milliseconds of echo-v1", labels, map[string]string{"mesh": "blue", "source_app": "sleep"}, "destination_principal", "method")
+	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v1"); s != nil {
 		t.Error("istio_request_bytes of echo-v1 is switched off")
 	}
-	if _, s := of(t, families, "istio_request_bytes", "echo-v2"); s == nil {
+	if _, s := findSeries(t, families, "istio_request_bytes", "echo-v2"); s == nil {
 		t.Error("istio_request_bytes of echo-v2 is not switched off")
 	}
-	if _, s := of(t, families, "istio_response_bytes", "echo-v1"); s == nil {
+	if _, s := findSeries(t, families, "istio_response_bytes", "echo-v1"); s == nil {
 		t.Error("istio_response_bytes of echo-v1 is switched off for clients only")
 	}
 
-	t.Run("TCP", func(t *testing.T) { overridesTCP(t, m) })
-	for _, e := range m.Server.Report().Entries {
+	t.Run("TCP", func(t *testing.T) { testTCPOverrides(t, m) })
+	for _, e := range m.Server.Report().UnsupportedFields {
 		if strings.Contains(e.Path, "stats.PluginConfig") {
-			t.Errorf("census: %s: %s", e.Path, e.Why)
+			t.Errorf("census: %s: %s", e.Path, e.Reason)
 		}
 	}
 
 	m.Istiod.Delete("apiVersion: telemetry.istio.io/v1\nkind: Telemetry\nmetadata: {name: v1}\n")
 	fake.Eventually(t, "the overrides are gone", func() error {
 		request("10.96.0.11:80", "http://shop.example/a/b?c=d")
-		for _, s := range parse(t, registry(t, m))["istio_requests_total"].GetMetric() {
-			if text := labelText(s); strings.Contains(text, `destination_service_name="echo-v1"`) && strings.Contains(text, `source_app="sleep"`) && !strings.Contains(text, "method") {
+		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
+			if text := formatLabels(s); strings.Contains(text, `destination_service_name="echo-v1"`) && strings.Contains(text, `source_app="sleep"`) && !strings.Contains(text, "method") {
 				return nil
 			}
 		}
@@ -201,8 +201,8 @@ func TestTelemetryOverrides(t *testing.T) {
 }
 
 // The bytes of a session that stays open are reported at the interval that is asked for.
-func overridesTCP(t *testing.T, m *fake.Mesh) {
-	conn, err := m.Client("sleep").Tunnel(t.Context(), "10.96.0.12:90")
+func testTCPOverrides(t *testing.T, m *fake.Mesh) {
+	conn, err := m.Client("sleep").OpenTunnel(t.Context(), "10.96.0.12:90")
 	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()
 	opened := time.Now()
@@ -212,8 +212,8 @@ func overridesTCP(t *testing.T, m *fake.Mesh) {
 	testutil.NoError(t, err)
 	var families map[string]*dto.MetricFamily
 	fake.Eventually(t, "bytes of the open session", func() error {
-		families = parse(t, registry(t, m))
-		_, s := of(t, families, "istio_tcp_received_bytes_total", "echo-v2")
+		families = parseMetrics(t, scrapeRegistry(t, m))
+		_, s := findSeries(t, families, "istio_tcp_received_bytes_total", "echo-v2")
 		if got := s.GetCounter().GetValue(); got != 10 {
 			return fmt.Errorf("%v", got)
 		}
@@ -222,15 +222,15 @@ func overridesTCP(t *testing.T, m *fake.Mesh) {
 	if took := time.Since(opened); took < 800*time.Millisecond || took > 4500*time.Millisecond {
 		t.Errorf("reported after %v, not 1 s", took)
 	}
-	labels, sent := of(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
-	differs(t, "istio_tcp_sent_bytes_total", labels, map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
+	labels, sent := findSeries(t, families, "istio_tcp_sent_bytes_total", "echo-v2")
+	checkLabels(t, "istio_tcp_sent_bytes_total", labels, map[string]string{"mesh": "blue", "address": "90", "source_app": "sleep"}, "source_workload")
 	if sent.GetCounter().GetValue() != 18 {
 		t.Errorf("%v bytes were sent", sent.GetCounter().GetValue())
 	}
-	if _, s := of(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
+	if _, s := findSeries(t, families, "istio_tcp_connections_opened_total", "echo-v2"); s != nil {
 		t.Error("istio_tcp_connections_opened_total is switched off")
 	}
-	if _, s := of(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil || s.GetCounter().GetValue() != 0 {
+	if _, s := findSeries(t, families, "istio_tcp_connections_closed_total", "echo-v2"); s == nil || s.GetCounter().GetValue() != 0 {
 		t.Errorf("closed: %v", s)
 	}
 }

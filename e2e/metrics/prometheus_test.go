@@ -37,7 +37,7 @@ import (
 const podIP = "10.244.0.9"
 
 // server is Prometheus without its web interface: its scraper, its database, its query engine.
-type server struct {
+type promServer struct {
 	t       *testing.T
 	db      *tsdb.DB
 	engine  *promql.Engine
@@ -47,13 +47,13 @@ type server struct {
 }
 
 // interval between scrapes: Istio's 15 s would make the test slow.
-const interval = 500 * time.Millisecond
+const scrapeInterval = 500 * time.Millisecond
 
 // istioJob is the job of Istio's Prometheus that scrapes pods by their annotations, as its addon configures it.
 const istioJob = "kubernetes-pods"
 
 // portJob is how Istio's documentation lets one scrape 15090, by the name of the container's port.
-const portJob = `
+const portJobYAML = `
 job_name: envoy-stats
 metrics_path: /stats/prometheus
 relabel_configs:
@@ -64,9 +64,9 @@ relabel_configs:
 
 // startPrometheus scrapes the ports of a waypoint's pod with the jobs that are named. Discovery has found the pod that our chart makes
 // (which is the one that istiod makes: package chart sees to that), at the address of its ports.
-func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *server {
+func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *promServer {
 	t.Helper()
-	s := &server{t: t, jobs: jobs, started: time.Now()}
+	s := &promServer{t: t, jobs: jobs, started: time.Now()}
 	var err error
 	s.db, err = tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
 	testutil.NoError(t, err)
@@ -89,7 +89,7 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *server {
 	found := make(chan map[string][]*targetgroup.Group, 1)
 	groups := map[string][]*targetgroup.Group{}
 	for _, job := range jobs {
-		groups[job] = []*targetgroup.Group{discovered(t)}
+		groups[job] = []*targetgroup.Group{discoveredTargets(t)}
 	}
 	found <- groups
 	go func() { _ = s.scraper.Run(found) }() // ends with Stop
@@ -111,7 +111,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 		}
 	}
 	var more map[string]any
-	testutil.NoError(t, yaml.Unmarshal([]byte(portJob), &more))
+	testutil.NoError(t, yaml.Unmarshal([]byte(portJobYAML), &more))
 	var keep []any
 	for _, j := range append(addon["scrape_configs"].([]any), more) {
 		job := j.(map[string]any)
@@ -124,7 +124,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 		t.Fatalf("jobs %q: %d are there", jobs, len(keep))
 	}
 	text, err := yaml.Marshal(map[string]any{
-		"global": map[string]any{"scrape_interval": interval.String(), "scrape_timeout": interval.String()}, "scrape_configs": keep,
+		"global": map[string]any{"scrape_interval": scrapeInterval.String(), "scrape_timeout": scrapeInterval.String()}, "scrape_configs": keep,
 	})
 	testutil.NoError(t, err)
 	c, err := config.Load(string(text), slog.New(slog.DiscardHandler))
@@ -133,7 +133,7 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 }
 
 // discovered is what Prometheus's discovery (role pod) makes of the pod of our chart: a target for each port of each container.
-func discovered(t *testing.T) *targetgroup.Group {
+func discoveredTargets(t *testing.T) *targetgroup.Group {
 	t.Helper()
 	rendered, err := chart.Render(t.Context(), charts.Waypoint(), "waypoint", "default", "")
 	testutil.NoError(t, err)
@@ -165,7 +165,7 @@ func discovered(t *testing.T) *targetgroup.Group {
 }
 
 // await waits for n scrapes that worked since the time given, of each job.
-func (s *server) await(n int, since time.Time) {
+func (s *promServer) waitForScrapes(n int, since time.Time) {
 	s.t.Helper()
 	fake.Eventually(s.t, fmt.Sprintf("%d scrapes", n), func() error {
 		for job, targets := range s.scraper.TargetsActive() {
@@ -177,7 +177,7 @@ func (s *server) await(n int, since time.Time) {
 				s.t.Fatalf("job %s: scrape of %s: %v", job, targets[0].URL(), err)
 			}
 		}
-		m := s.samples("up")
+		m := s.rawSamples("up")
 		for _, series := range m {
 			got := 0
 			for _, p := range series.Floats {
@@ -197,7 +197,7 @@ func (s *server) await(n int, since time.Time) {
 }
 
 // samples are those of a metric that have been scraped, as they are. (Queries are not closed here: that would take back the points.)
-func (s *server) samples(metric string) promql.Matrix {
+func (s *promServer) rawSamples(metric string) promql.Matrix {
 	s.t.Helper()
 	q, err := s.engine.NewInstantQuery(s.t.Context(), s.db, nil, metric+"[1h]", time.Now())
 	testutil.NoError(s.t, err)
@@ -207,9 +207,9 @@ func (s *server) samples(metric string) promql.Matrix {
 }
 
 // query asks for a range, from the start until now, as a panel of a dashboard does.
-func (s *server) query(text string) promql.Matrix {
+func (s *promServer) queryRange(text string) promql.Matrix {
 	s.t.Helper()
-	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.started, time.Now(), interval)
+	q, err := s.engine.NewRangeQuery(s.t.Context(), s.db, nil, text, s.started, time.Now(), scrapeInterval)
 	if err != nil {
 		s.t.Fatalf("%s: %v", text, err)
 	}
@@ -221,9 +221,9 @@ func (s *server) query(text string) promql.Matrix {
 }
 
 // series are the label sets of an answer that have a number at some time.
-func (s *server) series(text string) (out []map[string]string) {
+func (s *promServer) labelSets(text string) (out []map[string]string) {
 	s.t.Helper()
-	for _, series := range s.query(text) {
+	for _, series := range s.queryRange(text) {
 		if slices.ContainsFunc(series.Floats, func(p promql.FPoint) bool { return !math.IsNaN(p.F) }) {
 			out = append(out, series.Metric.Map())
 		}

@@ -30,25 +30,25 @@ func TestMain(m *testing.M) {
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLog()) // there may be none
+	_ = os.Remove(fake.AccessLogPath()) // there may be none
 	os.Exit(code)
 }
 
 // ports are the admin ports of a mesh's waypoint, on any free ones.
-func ports(t *testing.T, m *fake.Mesh) *admin.Server {
+func startAdmin(t *testing.T, m *fake.Mesh) *admin.Server {
 	t.Helper()
-	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", Level: new(slog.LevelVar)}, admin.Options{
+	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", LogLevel: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
 	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // ends with the test
 	t.Cleanup(a.Close)
-	get(t, "http://"+a.HealthAddr().String()+"/healthz/ready") // as the kubelet does
+	httpGet(t, "http://"+a.HealthAddr().String()+"/healthz/ready") // as the kubelet does
 	return a
 }
 
-func get(t *testing.T, url string) string {
+func httpGet(t *testing.T, url string) string {
 	t.Helper()
 	resp, err := http.Get(url) //nolint:gosec,noctx // a test's own port
 	testutil.NoError(t, err)
@@ -62,13 +62,13 @@ func get(t *testing.T, url string) string {
 }
 
 // merged is what Prometheus gets by the annotations of a waypoint's pod.
-func merged(t *testing.T, a *admin.Server) string {
+func scrapeMerged(t *testing.T, a *admin.Server) string {
 	t.Helper()
-	return get(t, "http://"+a.StatusAddr().String()+"/stats/prometheus")
+	return httpGet(t, "http://"+a.StatusAddr().String()+"/stats/prometheus")
 }
 
 // parse reads the text format as Prometheus does, with the names that it has allowed from the beginning.
-func parse(t *testing.T, text string) map[string]*dto.MetricFamily {
+func parseMetrics(t *testing.T, text string) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
@@ -88,7 +88,7 @@ func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
 }
 
 // askAsStranger has a pod ask that workload discovery does not know any more.
-func askAsStranger(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authority string) {
+func sendFromUnknownPod(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authority string) {
 	t.Helper()
 	known := m.Server.Workloads()
 	m.Istiod.Delete("apiVersion: v1\nkind: Pod\nmetadata: {name: " + from.Name + "}\n")
@@ -98,7 +98,7 @@ func askAsStranger(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authorit
 		}
 		return nil
 	})
-	resp, err := from.HTTP(authority, false).Get("http://" + service + "/")
+	resp, err := from.HTTPClient(authority, false).Get("http://" + service + "/")
 	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
 	testutil.NoError(t, errors.Join(err, resp.Body.Close()))

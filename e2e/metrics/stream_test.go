@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-const streams = `
+const grpcServiceYAML = `
 apiVersion: v1
 kind: Service
 metadata: {name: echo-grpc}
@@ -28,14 +28,14 @@ spec:
 `
 
 // Messages that a client sends on a stream are counted while it is open, although nothing comes back and no more are sent.
-func TestMessagesOfAnOpenStream(t *testing.T) {
-	m := fake.Start(t, fake.Options{Manifests: streams})
+func TestOpenStreamMessagesAreCounted(t *testing.T) {
+	m := fake.Start(t, fake.Options{Manifests: grpcServiceYAML})
 	r, w := io.Pipe()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://echo-grpc/echo.Echo/Collect", r)
 	testutil.NoError(t, err)
 	req.Header.Set("Content-Type", "application/grpc")
 	done := make(chan error, 1)
-	client := m.Client("sleep").HTTP("10.96.0.34:82", true)
+	client := m.Client("sleep").HTTPClient("10.96.0.34:82", true)
 	go func() {
 		resp, err := client.Do(req)
 		if err == nil {
@@ -47,11 +47,11 @@ func TestMessagesOfAnOpenStream(t *testing.T) {
 	count := func(want float64) {
 		t.Helper()
 		fake.Eventually(t, "messages", func() error {
-			labels, s := of(t, parse(t, registry(t, m)), "istio_request_messages_total", "echo-grpc")
+			labels, s := findSeries(t, parseMetrics(t, scrapeRegistry(t, m)), "istio_request_messages_total", "echo-grpc")
 			if got := s.GetCounter().GetValue(); got != want {
 				return fmt.Errorf("%v of %v are counted", got, want)
 			}
-			differs(t, "istio_request_messages_total", labels, map[string]string{"source_workload": "sleep", "destination_workload": "echo-v1"})
+			checkLabels(t, "istio_request_messages_total", labels, map[string]string{"source_workload": "sleep", "destination_workload": "echo-v1"})
 			return nil
 		})
 	}

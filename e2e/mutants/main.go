@@ -28,32 +28,32 @@ import (
 )
 
 // groups are the packages that faults are planted in.
-var groups = map[string][]string{
+var packageGroups = map[string][]string{
 	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac", "waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
 		"waypoint/identity"},
 	"path": {"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/h1", "waypoint/h2", "waypoint/hbone", "waypoint/tcpproxy"},
 }
 
 // lineNumber is what changes of a fault when the code above it does.
-var lineNumber = regexp.MustCompile(`\.go:\d+:`)
+var lineNumberRegexp = regexp.MustCompile(`\.go:\d+:`)
 
 // options are the command's flags.
 type options struct {
-	seed      uint64
-	n, jobs   int
-	in, again string
-	alone     bool
+	seed                  uint64
+	sampleSize, jobs      int
+	groups, survivorsFile string
+	shortTestsOnly        bool
 }
 
 func main() {
 	log.SetFlags(0)
 	var o options
 	flag.Uint64Var(&o.seed, "seed", 1, "which sample")
-	flag.IntVar(&o.n, "n", 300, "how many faults in each group; 0: all")
+	flag.IntVar(&o.sampleSize, "n", 300, "how many faults in each group; 0: all")
 	flag.IntVar(&o.jobs, "j", runtime.NumCPU(), "how many at a time")
-	flag.StringVar(&o.in, "in", "access,path", "the groups: access is what decides about it, path is what requests and their bytes go through; or folders of packages")
-	flag.BoolVar(&o.alone, "alone", false, "run the short tests of the package alone: much quicker, and more survive")
-	flag.StringVar(&o.again, "again", "", "a file with the output of another run: only its survivors are planted, as far as the code still has them")
+	flag.StringVar(&o.groups, "in", "access,path", "the groups: access is what decides about it, path is what requests and their bytes go through; or folders of packages")
+	flag.BoolVar(&o.shortTestsOnly, "alone", false, "run the short tests of the package alone: much quicker, and more survive")
+	flag.StringVar(&o.survivorsFile, "again", "", "a file with the output of another run: only its survivors are planted, as far as the code still has them")
 	flag.Parse()
 	if err := run(o); err != nil {
 		log.Fatal(err)
@@ -68,56 +68,56 @@ func run(o options) error {
 		return err
 	}
 	table := "| | planted | noticed | survived |\n|---|---|---|---|\n"
-	for name := range strings.SplitSeq(o.in, ",") {
-		folders := groups[name]
-		if folders == nil {
-			folders = []string{name}
+	for name := range strings.SplitSeq(o.groups, ",") {
+		dirs := packageGroups[name]
+		if dirs == nil {
+			dirs = []string{name}
 		}
-		faults, err := m.sample(folders, o)
+		mutations, err := m.sampleMutations(dirs, o)
 		if err != nil {
 			return err
 		}
 		survived := 0
-		for _, folder := range folders {
-			own := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool { return f.in.of.folder != folder })
-			n, err := m.plant(ctx, own, o)
+		for _, pkgDir := range dirs {
+			own := slices.DeleteFunc(slices.Clone(mutations), func(f mutation) bool { return f.file.pkg.relDir != pkgDir })
+			n, err := m.testMutations(ctx, own, o)
 			if err != nil {
 				return err
 			}
 			survived += n
 		}
-		table += fmt.Sprintf("| %s | %d | %d | %d |\n", name, len(faults), len(faults)-survived, survived)
+		table += fmt.Sprintf("| %s | %d | %d | %d |\n", name, len(mutations), len(mutations)-survived, survived)
 	}
 	fmt.Print("\n", table)
 	return nil
 }
 
 // sample returns the seed's faults in some packages. Each of them compiles.
-func (m *module) sample(folders []string, o options) (sample []fault, _ error) {
-	var faults []fault
-	for _, folder := range folders {
-		s, err := m.source(folder)
+func (m *module) sampleMutations(dirs []string, o options) (sample []mutation, _ error) {
+	var mutations []mutation
+	for _, pkgDir := range dirs {
+		s, err := m.loadPackage(pkgDir)
 		if err != nil {
 			return nil, err
 		}
 		for _, f := range s.files {
-			faults = append(faults, faultsOf(f)...)
+			mutations = append(mutations, listMutations(f)...)
 		}
 	}
 	rng := rand.New(rand.NewPCG(o.seed, 1)) //nolint:gosec // a sample that can be repeated
-	rng.Shuffle(len(faults), func(i, j int) { faults[i], faults[j] = faults[j], faults[i] })
-	if o.again != "" {
-		before, err := os.ReadFile(o.again)
+	rng.Shuffle(len(mutations), func(i, j int) { mutations[i], mutations[j] = mutations[j], mutations[i] })
+	if o.survivorsFile != "" {
+		before, err := os.ReadFile(o.survivorsFile)
 		if err != nil {
 			return nil, err
 		}
-		survivors := lineNumber.ReplaceAllString(string(before), ".go:")
-		faults = slices.DeleteFunc(faults, func(f fault) bool {
-			return !strings.Contains(survivors, " "+lineNumber.ReplaceAllString(f.String(), ".go:")+"\n")
+		survivors := lineNumberRegexp.ReplaceAllString(string(before), ".go:")
+		mutations = slices.DeleteFunc(mutations, func(f mutation) bool {
+			return !strings.Contains(survivors, " "+lineNumberRegexp.ReplaceAllString(f.String(), ".go:")+"\n")
 		})
 	}
-	for _, f := range faults {
-		if (o.n == 0 || len(sample) < o.n) && f.compiles() {
+	for _, f := range mutations {
+		if (o.sampleSize == 0 || len(sample) < o.sampleSize) && f.compiles() {
 			sample = append(sample, f)
 		}
 	}
@@ -125,33 +125,35 @@ func (m *module) sample(folders []string, o options) (sample []fault, _ error) {
 }
 
 // plant tries the faults of one package, and prints those that survive.
-func (m *module) plant(ctx context.Context, faults []fault, o options) (survived int, _ error) {
-	if len(faults) == 0 {
+func (m *module) testMutations(ctx context.Context, mutations []mutation, o options) (survived int, _ error) {
+	if len(mutations) == 0 {
 		return 0, nil
 	}
-	slices.SortFunc(faults, func(a, b fault) int { return cmp.Or(cmp.Compare(a.in.name, b.in.name), a.from-b.from) })
+	slices.SortFunc(mutations, func(a, b mutation) int {
+		return cmp.Or(cmp.Compare(a.file.name, b.file.name), a.startOffset-b.startOffset)
+	})
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
 		return 0, err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	s := faults[0].in.of
-	short, err := m.newSuite(ctx, s, faults, dir, o.jobs)
+	s := mutations[0].file.pkg
+	short, err := m.newSuite(ctx, s, mutations, dir, o.jobs)
 	if err != nil {
 		return 0, err
 	}
 	var mu sync.Mutex
-	err = each(faults, o.jobs, func(f fault) (err error) {
-		var noticed bool
-		if short.numbers[f] > 0 {
-			noticed, err = short.notices(ctx, f)
+	err = forEachParallel(mutations, o.jobs, func(f mutation) (err error) {
+		var killed bool
+		if short.switchNumbers[f] > 0 {
+			killed, err = short.killsMutation(ctx, f)
 		} else {
-			noticed, err = m.notices(ctx, f, "-short", "-timeout", "2m", s.ImportPath)
+			killed, err = m.killsMutation(ctx, f, "-short", "-timeout", "2m", s.ImportPath)
 		}
-		if !noticed && err == nil && !o.alone {
-			noticed, err = m.notices(ctx, f, append([]string{"-timeout", "5m", s.ImportPath}, m.importers[s.ImportPath]...)...)
+		if !killed && err == nil && !o.shortTestsOnly {
+			killed, err = m.killsMutation(ctx, f, append([]string{"-timeout", "5m", s.ImportPath}, m.importers[s.ImportPath]...)...)
 		}
-		if !noticed && err == nil {
+		if !killed && err == nil {
 			mu.Lock()
 			defer mu.Unlock()
 			survived++

@@ -15,7 +15,7 @@ import (
 // environment says which one is on.
 
 // switchboard is a file that the package gets.
-const switchboard = `
+const switchRuntimeSource = `
 import (
 	mutantCmp "cmp"
 	mutantOS "os"
@@ -56,43 +56,43 @@ func mutantADD[T mutantNumber](n int, a, b T) T { return mutantPick(n, a-b, a+b)
 func mutantSUB[T mutantNumber](n int, a, b T) T { return mutantPick(n, a+b, a-b) }
 `
 
-var helpers = map[token.Token]string{token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB"}
+var operatorHelperNames = map[token.Token]string{token.LSS: "LSS", token.LEQ: "LEQ", token.GTR: "GTR", token.GEQ: "GEQ", token.ADD: "ADD", token.SUB: "SUB"}
 
 // wrap is text around a node. None has a line break, so that lines keep their numbers.
-type wrap struct {
+type nodeWrapper struct {
 	node          ast.Node
 	before, after string
 	operator      string // of a binary expression, in the place of its own; "": that stays
 }
 
 // behindSwitch returns what puts the fault behind the switch of that number.
-func (f fault) behindSwitch(n int) wrap {
+func (f mutation) switchWrapper(n int) nodeWrapper {
 	on := fmt.Sprintf("mutantOn(%d)", n)
-	if whole := f.constant(); whole != nil && f.what != "turned round" {
-		from, to := f.in.lines.Offset(whole.Pos()), f.in.lines.Offset(whole.End())
-		changed := string(f.in.text[from:f.from]) + f.with + string(f.in.text[f.to:to])
-		return wrap{node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ", f.in.spell(f.in.of.info.TypeOf(whole)), n, changed), after: ")"}
+	if whole := f.enclosingConstExpr(); whole != nil && f.kind != "turned round" {
+		from, to := f.file.tokenFile.Offset(whole.Pos()), f.file.tokenFile.Offset(whole.End())
+		changed := string(f.file.src[from:f.startOffset]) + f.replacement + string(f.file.src[f.endOffset:to])
+		return nodeWrapper{node: whole, before: fmt.Sprintf("mutantPick[%s](%d, %s, ", f.file.typeString(f.file.pkg.info.TypeOf(whole)), n, changed), after: ")"}
 	}
 	switch node := f.node.(type) {
 	case *ast.IfStmt:
-		return wrap{node: node.Cond, before: "(bool(", after: ") != " + on + ")"}
+		return nodeWrapper{node: node.Cond, before: "(bool(", after: ") != " + on + ")"}
 	case *ast.BinaryExpr:
 		switch node.Op {
 		case token.EQL, token.NEQ:
-			return wrap{node: node, before: "((", after: ") != " + on + ")"}
+			return nodeWrapper{node: node, before: "((", after: ") != " + on + ")"}
 		case token.LAND, token.LOR: // by De Morgan, so that each side is written once
-			return wrap{node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(", after: ") != " + on + ")) != " + on + ")"}
+			return nodeWrapper{node: node, before: "(((bool(", operator: ") != " + on + ") " + node.Op.String() + " (bool(", after: ") != " + on + ")) != " + on + ")"}
 		}
-		return wrap{node: node, before: fmt.Sprintf("mutant%s(%d, ", helpers[node.Op], n), operator: ",", after: ")"}
+		return nodeWrapper{node: node, before: fmt.Sprintf("mutant%s(%d, ", operatorHelperNames[node.Op], n), operator: ",", after: ")"}
 	}
-	if path := f.path(); len(path) > 1 && inHeader(path[len(path)-2]) {
-		return wrap{node: f.node, before: "func() { if !" + on + " { ", after: " } }()"}
+	if path := f.enclosingNodes(); len(path) > 1 && isStmtHeader(path[len(path)-2]) {
+		return nodeWrapper{node: f.node, before: "func() { if !" + on + " { ", after: " } }()"}
 	}
-	return wrap{node: f.node, before: "if !" + on + " { ", after: " }"}
+	return nodeWrapper{node: f.node, before: "if !" + on + " { ", after: " }"}
 }
 
 // inHeader tells of a statement's parent whether the statement is a part of its first line.
-func inHeader(parent ast.Node) bool {
+func isStmtHeader(parent ast.Node) bool {
 	switch parent.(type) {
 	case *ast.BlockStmt, *ast.CaseClause, *ast.CommClause, *ast.LabeledStmt:
 		return false
@@ -101,8 +101,8 @@ func inHeader(parent ast.Node) bool {
 }
 
 // path returns the nodes from the file down to that of the fault.
-func (f fault) path() (nodes []ast.Node) {
-	ast.Inspect(f.in.tree, func(n ast.Node) bool {
+func (f mutation) enclosingNodes() (nodes []ast.Node) {
+	ast.Inspect(f.file.syntax, func(n ast.Node) bool {
 		around := n != nil && n.Pos() <= f.node.Pos() && f.node.End() <= n.End() && !slices.Contains(nodes, f.node)
 		if around {
 			nodes = append(nodes, n)
@@ -113,9 +113,9 @@ func (f fault) path() (nodes []ast.Node) {
 }
 
 // constant returns the largest constant expression that the fault is in; nil: it is in none.
-func (f fault) constant() ast.Expr {
-	for _, n := range f.path() {
-		if e, ok := n.(ast.Expr); ok && f.in.of.info.Types[e].Value != nil {
+func (f mutation) enclosingConstExpr() ast.Expr {
+	for _, n := range f.enclosingNodes() {
+		if e, ok := n.(ast.Expr); ok && f.file.pkg.info.Types[e].Value != nil {
 			return e
 		}
 	}
@@ -123,12 +123,12 @@ func (f fault) constant() ast.Expr {
 }
 
 // spell writes a type as the file has to.
-func (f *file) spell(t types.Type) string {
+func (f *sourceFile) typeString(t types.Type) string {
 	return types.TypeString(types.Default(t), func(p *types.Package) string {
-		if p == f.of.types {
+		if p == f.pkg.typesPkg {
 			return ""
 		}
-		for _, i := range f.tree.Imports {
+		for _, i := range f.syntax.Imports {
 			if i.Name != nil && i.Path.Value == strconv.Quote(p.Path()) {
 				return i.Name.Name
 			}
@@ -138,7 +138,7 @@ func (f *file) spell(t types.Type) string {
 }
 
 // wrapped returns the file with wraps, of which outer ones come first.
-func (f *file) wrapped(wraps []wrap) []byte {
+func (f *sourceFile) applyWrappers(wraps []nodeWrapper) []byte {
 	type edit struct {
 		at, length int
 		order      int // among those at the same place
@@ -146,37 +146,37 @@ func (f *file) wrapped(wraps []wrap) []byte {
 	}
 	var edits []edit
 	for i, w := range wraps {
-		edits = append(edits, edit{f.lines.Offset(w.node.Pos()), 0, i + 1, w.before}, edit{f.lines.Offset(w.node.End()), 0, -i - 1, w.after})
+		edits = append(edits, edit{f.tokenFile.Offset(w.node.Pos()), 0, i + 1, w.before}, edit{f.tokenFile.Offset(w.node.End()), 0, -i - 1, w.after})
 		if b, ok := w.node.(*ast.BinaryExpr); ok && w.operator != "" {
-			edits = append(edits, edit{f.lines.Offset(b.OpPos), len(b.Op.String()), 0, w.operator})
+			edits = append(edits, edit{f.tokenFile.Offset(b.OpPos), len(b.Op.String()), 0, w.operator})
 		}
 	}
 	slices.SortFunc(edits, func(a, b edit) int { return cmp.Or(a.at-b.at, a.order-b.order) })
 	var out []byte
 	done := 0
 	for _, e := range edits {
-		out, done = append(append(out, f.text[done:e.at]...), e.text...), e.at+e.length
+		out, done = append(append(out, f.src[done:e.at]...), e.text...), e.at+e.length
 	}
-	return append(out, f.text[done:]...)
+	return append(out, f.src[done:]...)
 }
 
 // withSwitches returns the files of the package, by their paths, with faults behind switches, and the numbers of those. A fault has none where that would not compile,
 // as in the length of an array.
-func (s *source) withSwitches(faults []fault) (files map[string][]byte, numbers map[fault]int, err error) {
-	numbers = map[fault]int{}
-	for i, f := range faults {
+func (s *sourcePackage) withSwitches(mutations []mutation) (files map[string][]byte, numbers map[mutation]int, err error) {
+	numbers = map[mutation]int{}
+	for i, f := range mutations {
 		numbers[f] = i + 1
 	}
 	for {
-		files = map[string][]byte{filepath.Join(s.Dir, "mutants.go"): fmt.Appendf(nil, "package "+s.types.Name()+switchboard, len(faults)+1)}
+		files = map[string][]byte{filepath.Join(s.Dir, "mutants.go"): fmt.Appendf(nil, "package "+s.typesPkg.Name()+switchRuntimeSource, len(mutations)+1)}
 		for _, file := range s.files {
-			var wraps []wrap
-			for _, f := range faultsOf(file) { // which has outer ones first
+			var wraps []nodeWrapper
+			for _, f := range listMutations(file) { // which has outer ones first
 				if n := numbers[f]; n > 0 {
-					wraps = append(wraps, f.behindSwitch(n))
+					wraps = append(wraps, f.switchWrapper(n))
 				}
 			}
-			files[file.path] = file.wrapped(wraps)
+			files[file.path] = file.applyWrappers(wraps)
 		}
 		var trees []*ast.File
 		for path, text := range files {
@@ -186,20 +186,20 @@ func (s *source) withSwitches(faults []fault) (files map[string][]byte, numbers 
 			}
 			trees = append(trees, tree)
 		}
-		mistakes, before := s.mistakes(trees), len(numbers)
-		if len(mistakes) == 0 {
+		typeErrs, before := s.typeErrors(trees), len(numbers)
+		if len(typeErrs) == 0 {
 			return files, numbers, nil
 		}
-		for _, m := range mistakes {
+		for _, m := range typeErrs {
 			at := s.fileSet.Position(m.Pos)
 			for f := range numbers {
-				if f.in.path == at.Filename && f.line == at.Line {
+				if f.file.path == at.Filename && f.line == at.Line {
 					delete(numbers, f)
 				}
 			}
 		}
 		if len(numbers) == before {
-			return nil, nil, mistakes[0]
+			return nil, nil, typeErrs[0]
 		}
 	}
 }

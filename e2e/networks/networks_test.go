@@ -18,14 +18,14 @@ func TestMain(m *testing.M) {
 		s.SetOutputLevel(istiolog.NoneLevel)
 	}
 	code := m.Run()
-	_ = os.Remove(fake.AccessLog()) // there may be none
+	_ = os.Remove(fake.AccessLogPath()) // there may be none
 	os.Exit(code)
 }
 
 // TestFixtures carries out testdata/*.txt.
 func TestFixtures(t *testing.T) {
-	if on.Set != nil || !features.EnableAmbientMultiNetwork {
-		t.Fatalf("istiod has been initialised without several networks: %v", on.Set)
+	if on.SetenvErr != nil || !features.EnableAmbientMultiNetwork {
+		t.Fatalf("istiod has been initialised without several networks: %v", on.SetenvErr)
 	}
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {

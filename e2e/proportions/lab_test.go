@@ -21,25 +21,25 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 const (
 	// samples is the number of requests per case and proxy. Six standard deviations
 	// are then at most 9 percentage points, and 4 for a fraction of 5%.
-	samples = 1200
+	sampleCount = 1200
 
 	// backendNames has one letter for each backend.
 	backendNames = "abcdef"
 
 	// unsampled is a traceparent header that keeps a request from being traced.
-	unsampled = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"
+	unsampledTraceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-00"
 )
 
 // shares maps each outcome of a request to its expected fraction.
-type shares map[string]float64
+type fractions map[string]float64
 
 // check fails the test if the observed counts do not fit the expected fractions.
-func check(t *testing.T, proxy string, counts map[string]int, want shares) {
+func checkFractions(t *testing.T, proxy string, counts map[string]int, want fractions) {
 	t.Helper()
 	n := 0
 	for outcome, count := range counts {
@@ -64,15 +64,15 @@ func tolerance(p float64, n int) float64 {
 }
 
 // backends are the upstream servers of one proxy. Each responds with its name.
-type backends struct {
+type backendSet struct {
 	addresses map[rune]netip.AddrPort
 
 	mu       sync.Mutex
 	received map[string]int // by backend name and path, such as "b/mirror"
 }
 
-func startBackends(t *testing.T, s *sidebyside.Side) *backends {
-	b := &backends{addresses: map[rune]netip.AddrPort{}, received: map[string]int{}}
+func startBackends(t *testing.T, s *sidebyside.Side) *backendSet {
+	b := &backendSet{addresses: map[rune]netip.AddrPort{}, received: map[string]int{}}
 	for _, name := range backendNames {
 		l := s.Listen()
 		b.addresses[name] = l.Addr().(*net.TCPAddr).AddrPort()
@@ -84,7 +84,7 @@ func startBackends(t *testing.T, s *sidebyside.Side) *backends {
 }
 
 // handler keeps the response open if the Hold-At header names the backend.
-func (b *backends) handler(name string) http.HandlerFunc {
+func (b *backendSet) handler(name string) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		b.mu.Lock()
 		b.received[name+r.URL.Path]++
@@ -98,7 +98,7 @@ func (b *backends) handler(name string) http.HandlerFunc {
 	}
 }
 
-func (b *backends) count(key string) int {
+func (b *backendSet) count(key string) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.received[key]
@@ -110,22 +110,22 @@ func (b *backends) count(key string) int {
 //	-a, ~a       backend a, unhealthy or draining
 //	weight=3     the weight of the locality
 //	priority=1   its priority
-func (b *backends) localities(groups ...string) (all []any) {
+func (b *backendSet) localities(groups ...string) (all []any) {
 	for i, group := range groups {
-		locality := object{"locality": object{"zone": fmt.Sprint("zone", i)}}
+		locality := jsonObject{"locality": jsonObject{"zone": fmt.Sprint("zone", i)}}
 		var endpoints []any
 		for word := range strings.FieldsSeq(group) {
 			if key, value, ok := strings.Cut(word, "="); ok {
-				locality[strings.Replace(key, "weight", "load_balancing_weight", 1)] = number(value)
+				locality[strings.Replace(key, "weight", "load_balancing_weight", 1)] = mustAtoi(value)
 				continue
 			}
 			name, weight, weighted := strings.Cut(strings.TrimLeft(word, "-~"), "*")
 			address := b.addresses[rune(name[0])]
-			endpoint := object{"endpoint": object{"address": object{"socket_address": object{
+			endpoint := jsonObject{"endpoint": jsonObject{"address": jsonObject{"socket_address": jsonObject{
 				"address": address.Addr().Unmap().String(), "port_value": address.Port(),
 			}}}}
 			if weighted {
-				endpoint["load_balancing_weight"] = number(weight)
+				endpoint["load_balancing_weight"] = mustAtoi(weight)
 			}
 			if status, ok := map[byte]string{'-': "UNHEALTHY", '~': "DRAINING"}[word[0]]; ok {
 				endpoint["health_status"] = status
@@ -138,7 +138,7 @@ func (b *backends) localities(groups ...string) (all []any) {
 	return all
 }
 
-func number(s string) int {
+func mustAtoi(s string) int {
 	n, err := strconv.Atoi(s)
 	if err != nil {
 		panic(err)
@@ -147,10 +147,10 @@ func number(s string) int {
 }
 
 // cluster returns a static cluster with the given settings.
-func (b *backends) cluster(name string, settings object, groups ...string) object {
-	c := object{
+func (b *backendSet) cluster(name string, settings jsonObject, groups ...string) jsonObject {
+	c := jsonObject{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
-		"load_assignment": object{"cluster_name": name, "endpoints": b.localities(groups...)},
+		"load_assignment": jsonObject{"cluster_name": name, "endpoints": b.localities(groups...)},
 	}
 	maps.Copy(c, settings)
 	return c
@@ -158,13 +158,13 @@ func (b *backends) cluster(name string, settings object, groups ...string) objec
 
 // send makes a request with the given header names and values. The caller closes
 // the response body.
-func send(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
+func sendRequest(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://service/"+path, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Header.Set("Traceparent", unsampled)
+	r.Header.Set("Traceparent", unsampledTraceparent)
 	for pair := range slices.Chunk(headers, 2) {
 		if r.Header.Set(pair[0], pair[1]); pair[1] == "" {
 			r.Header.Del(pair[0])
@@ -178,9 +178,9 @@ func send(t *testing.T, client *http.Client, path string, headers ...string) *ht
 }
 
 // get is like send, but completes the request.
-func get(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
+func sendAndDrain(t *testing.T, client *http.Client, path string, headers ...string) *http.Response {
 	t.Helper()
-	response := send(t, client, path, headers...)
+	response := sendRequest(t, client, path, headers...)
 	defer func() { _ = response.Body.Close() }()
 	if _, err := io.Copy(io.Discard, response.Body); err != nil {
 		t.Fatal(err)

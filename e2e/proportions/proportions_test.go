@@ -34,16 +34,16 @@ const (
 var slowStartCases = []struct {
 	name, policy  string
 	before, after string
-	want          shares
+	want          fractions
 }{
-	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", shares{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request", "LEAST_REQUEST", "a", "a b", shares{"a": 1 / 1.2, "b": 0.2 / 1.2}},
-	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", shares{"a": 0.5, "b": 0.5}},
+	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", fractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request", "LEAST_REQUEST", "a", "a b", fractions{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", fractions{"a": 0.5, "b": 0.5}},
 }
 
-func TestHTTP(t *testing.T) {
+func TestHTTPProportions(t *testing.T) {
 	t.Parallel()
-	servers := map[string]*backends{}
+	servers := map[string]*backendSet{}
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
@@ -52,13 +52,13 @@ func TestHTTP(t *testing.T) {
 			editing.Lock()
 			servers[s.Name] = b
 			editing.Unlock()
-			configure(s, r, b)
+			configureCases(s, r, b)
 		},
 	})
 	warm := time.Now().Add(slowStartWindow)
 
 	t.Run("cases", func(t *testing.T) {
-		for _, c := range cases() {
+		for _, c := range testCases() {
 			lab.Each(func(s *sidebyside.Side) {
 				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
 					t.Parallel()
@@ -73,7 +73,7 @@ func TestHTTP(t *testing.T) {
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
 		lab.Each(func(s *sidebyside.Side) {
-			checkEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
+			checkCountEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
 		})
 	})
 	t.Run("access log", func(t *testing.T) {
@@ -90,19 +90,19 @@ func TestHTTP(t *testing.T) {
 }
 
 // configure adds the routes and clusters of all cases.
-func configure(s *sidebyside.Side, r *testmesh.Resources, b *backends) {
+func configureCases(s *sidebyside.Side, r *testmesh.Resources, b *backendSet) {
 	var routes []any
-	addRoute := func(name string, fields, actionFields object) {
-		action := object{"cluster": name, "timeout": "0s"}
+	addRoute := func(name string, fields, actionFields jsonObject) {
+		action := jsonObject{"cluster": name, "timeout": "0s"}
 		maps.Copy(action, actionFields)
-		route := object{"match": object{"path": "/" + name}, "route": action}
+		route := jsonObject{"match": jsonObject{"path": "/" + name}, "route": action}
 		maps.Copy(route, fields)
 		routes = append(routes, route)
 	}
 	for _, name := range strings.Split(backendNames, "") {
 		r.Clusters = append(r.Clusters, b.cluster(name, nil, name))
 	}
-	for _, c := range cases() {
+	for _, c := range testCases() {
 		if c.endpoints == nil {
 			c.endpoints = []string{"a"}
 		}
@@ -113,38 +113,38 @@ func configure(s *sidebyside.Side, r *testmesh.Resources, b *backends) {
 		cluster := s.EDSCluster(r, c.name, b.localities(c.before))
 		cluster["lb_policy"] = c.policy
 		// With this aggression, the weight stays at its minimum for 96% of the window.
-		cluster[strings.ToLower(c.policy)+"_lb_config"] = object{"slow_start_config": object{
-			"slow_start_window": slowStartWindow.String(), "min_weight_percent": object{"value": 20},
-			"aggression": object{"default_value": 0.02, "runtime_key": "unused"},
+		cluster[strings.ToLower(c.policy)+"_lb_config"] = jsonObject{"slow_start_config": jsonObject{
+			"slow_start_window": slowStartWindow.String(), "min_weight_percent": jsonObject{"value": 20},
+			"aggression": jsonObject{"default_value": 0.02, "runtime_key": "unused"},
 		}}
 		r.Clusters = append(r.Clusters, cluster)
 		addRoute(c.name, nil, nil)
 	}
 
-	hcm := sidebyside.Manager(r)
+	hcm := sidebyside.ConnectionManager(r)
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
-		return f.(object)["name"] == "envoy.filters.http.rbac"
+		return f.(jsonObject)["name"] == "envoy.filters.http.rbac"
 	})
-	hcm["route_config"].(object)["virtual_hosts"] = []any{object{"name": "all", "domains": []any{"*"}, "routes": routes}}
-	hcm["tracing"] = object{
-		"random_sampling": object{"value": tracedPercent},
-		"provider": object{"name": "envoy.tracers.opentelemetry", "typed_config": object{
+	hcm["route_config"].(jsonObject)["virtual_hosts"] = []any{jsonObject{"name": "all", "domains": []any{"*"}, "routes": routes}}
+	hcm["tracing"] = jsonObject{
+		"random_sampling": jsonObject{"value": tracedPercent},
+		"provider": jsonObject{"name": "envoy.tracers.opentelemetry", "typed_config": jsonObject{
 			"@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig", "service_name": "waypoint",
-			"http_service": object{"http_uri": object{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"}},
+			"http_service": jsonObject{"http_uri": jsonObject{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"}},
 		}},
 	}
-	accessLog := func(label string, filter object) object {
-		return object{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": object{
+	accessLog := func(label string, filter jsonObject) jsonObject {
+		return jsonObject{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": jsonObject{
 			"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
 			"path":       filepath.Join(s.Dir, "access.log"),
-			"log_format": object{"text_format_source": object{"inline_string": label + " %REQ(:PATH)%\n"}},
+			"log_format": jsonObject{"text_format_source": jsonObject{"inline_string": label + " %REQ(:PATH)%\n"}},
 		}}
 	}
 	hcm["access_log"] = []any{
-		accessLog("sampled", object{"runtime_filter": object{
-			"runtime_key": "unused", "percent_sampled": percent(loggedPercent, "HUNDRED"),
+		accessLog("sampled", jsonObject{"runtime_filter": jsonObject{
+			"runtime_key": "unused", "percent_sampled": fractionalPercent(loggedPercent, "HUNDRED"),
 		}}),
-		accessLog("delayed", object{"response_flag_filter": object{"flags": []any{"DI"}}}),
+		accessLog("delayed", jsonObject{"response_flag_filter": jsonObject{"flags": []any{"DI"}}}),
 	}
 }
 
@@ -153,37 +153,37 @@ func configure(s *sidebyside.Side, r *testmesh.Resources, b *backends) {
 func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
 	client := s.Client().HTTP(sidebyside.Authority, false)
 	client.Timeout = 0 // The busy requests stay open until the test ends.
-	for backend, n := range c.busy {
+	for backend, n := range c.activeRequests {
 		for held, tries := 0, 0; held < n; tries++ {
-			response := send(t, client, c.name, "Hold-At", backend)
+			response := sendRequest(t, client, c.name, "Hold-At", backend)
 			if backendOf(response) == backend {
 				held++
 				t.Cleanup(func() { _ = response.Body.Close() })
-			} else if _ = response.Body.Close(); tries > samples {
+			} else if _ = response.Body.Close(); tries > sampleCount {
 				t.Fatalf("only %d of %d requests reached backend %s", held, tries, backend)
 			}
 		}
 	}
-	outcome := c.outcome
+	outcome := c.classify
 	if outcome == nil {
 		outcome = backendOf
 	}
 	counts := map[string]int{}
-	for range samples {
-		counts[outcome(get(t, client, c.name, c.headers...))]++ //nolint:bodyclose // get closes it.
+	for range sampleCount {
+		counts[outcome(sendAndDrain(t, client, c.name, c.headers...))]++ //nolint:bodyclose // get closes it.
 	}
-	check(t, s.Name, counts, c.want)
+	checkFractions(t, s.Name, counts, c.want)
 }
 
-func testSlowStart(t *testing.T, s *sidebyside.Side, b *backends) {
+func testSlowStart(t *testing.T, s *sidebyside.Side, b *backendSet) {
 	client := s.Client().HTTP(sidebyside.Authority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
 		deadline := time.Now().Add(slowStartWindow * 9 / 10)
 		s.SetEndpoints(c.name, b.localities(c.after))
 		counts := map[string]int{}
-		for n := 0; n < samples; {
-			backend := backendOf(get(t, client, c.name)) //nolint:bodyclose // get closes it.
+		for n := 0; n < sampleCount; {
+			backend := backendOf(sendAndDrain(t, client, c.name)) //nolint:bodyclose // get closes it.
 			if time.Now().After(deadline) {
 				break
 			}
@@ -192,20 +192,20 @@ func testSlowStart(t *testing.T, s *sidebyside.Side, b *backends) {
 				n++
 			}
 		}
-		check(t, s.Name+": "+c.name, counts, c.want)
+		checkFractions(t, s.Name+": "+c.name, counts, c.want)
 	}
 }
 
 // checkCount checks that n of one case's requests is the given percentage.
 func checkCount(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
-	check(t, s.Name, map[string]int{"yes": n, "no": samples - n}, shares{"yes": percentage / 100, "no": 1 - percentage/100})
+	checkFractions(t, s.Name, map[string]int{"yes": n, "no": sampleCount - n}, fractions{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkEventually is like checkCount for events that can follow the response.
-func checkEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
+func checkCountEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
 	t.Helper()
-	least := (percentage/100 - tolerance(percentage/100, samples)) * samples
+	least := (percentage/100 - tolerance(percentage/100, sampleCount)) * sampleCount
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -213,22 +213,22 @@ func checkEventually(t *testing.T, s *sidebyside.Side, percentage float64, count
 }
 
 // TestTCP covers the weights of a TCPRoute and of the endpoints behind it.
-func TestTCP(t *testing.T) {
+func TestTCPProportions(t *testing.T) {
 	t.Parallel()
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Port:  testmesh.TCP,
 		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			b := startBackends(t, s)
-			r.Clusters = append(r.Clusters, b.cluster("ab", policy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
-			r.EachObject(func(o object) {
+			r.Clusters = append(r.Clusters, b.cluster("ab", lbPolicy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
+			r.EachObject(func(o jsonObject) {
 				if o["stat_prefix"] == "tcp." {
 					delete(o, "rules") // The RBAC filter then allows all clients.
 				}
 				if name, _ := o["cluster"].(string); strings.HasPrefix(name, "inbound-vip|") {
 					delete(o, "cluster")
-					o["weighted_clusters"] = object{"clusters": []any{
-						object{"name": "ab", "weight": 4}, object{"name": "c", "weight": 1},
+					o["weighted_clusters"] = jsonObject{"clusters": []any{
+						jsonObject{"name": "ab", "weight": 4}, jsonObject{"name": "c", "weight": 1},
 					}}
 				}
 			})
@@ -239,10 +239,10 @@ func TestTCP(t *testing.T) {
 		// The client closes each tunnel by resetting it, all on one HBONE connection.
 		// That must not be mistaken for a rapid reset attack.
 		client := s.Client().HTTP(sidebyside.Authority, false)
-		for range samples {
-			counts[backendOf(get(t, client, ""))]++ //nolint:bodyclose // get closes it.
+		for range sampleCount {
+			counts[backendOf(sendAndDrain(t, client, ""))]++ //nolint:bodyclose // get closes it.
 			client.CloseIdleConnections()
 		}
-		check(t, s.Name, counts, shares{"a": 0.6, "b": 0.2, "c": 0.2})
+		checkFractions(t, s.Name, counts, fractions{"a": 0.6, "b": 0.2, "c": 0.2})
 	})
 }

@@ -26,69 +26,69 @@ import (
 type flood struct {
 	name string
 	// first is sent once, step again and again; i counts the steps from 0.
-	first func(f *attacker) error
-	step  func(f *attacker, i uint32) error
+	setup func(f *floodConn) error
+	step  func(f *floodConn, i uint32) error
 	// streams is how many streams the proxy may have seen when it gives up, by its GOAWAY, and requests how many of them may have
 	// reached the pod. Streams beyond the hundred that are allowed at a time are refused at once: an honest client may open them,
 	// so they count as control frames (1,000) and not as resets (500).
-	streams  uint32
-	requests int64
+	maxStreams  uint32
+	maxRequests int64
 }
 
 // attacker is a flood's connection. Its requests have its number as their query: they may reach the pod when the next flood has begun.
-type attacker struct {
+type floodConn struct {
 	*http2.Framer
-	number string
+	floodID string
 }
 
-func (f *attacker) request(id uint32, path string) error {
-	return request(f.Framer, id, path+"?"+f.number)
+func (f *floodConn) writeRequest(id uint32, path string) error {
+	return writeRequestHeaders(f.Framer, id, path+"?"+f.floodID)
 }
 
 // steps is how many steps no flood may survive. The limits are at 1,000 control frames and 500 resets; the rest, of at least nine
 // bytes each, is what socket buffers hold until the attacker notices.
-const steps = 5_000_000
+const maxFloodSteps = 5_000_000
 
 var floods = []flood{
-	{name: "rapid reset (CVE-2023-44487)", streams: 3000, requests: 700, step: func(f *attacker, i uint32) error {
-		return errors.Join(f.request(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
+	{name: "rapid reset (CVE-2023-44487)", maxStreams: 3000, maxRequests: 700, step: func(f *floodConn, i uint32) error {
+		return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 	}},
-	{name: "making the proxy reset (CVE-2025-8671)", streams: 3000, requests: 700, step: func(f *attacker, i uint32) error {
-		return errors.Join(f.request(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
+	{name: "making the proxy reset (CVE-2025-8671)", maxStreams: 3000, maxRequests: 700, step: func(f *floodConn, i uint32) error {
+		return errors.Join(f.writeRequest(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
 	}},
-	{name: "CONTINUATION (CVE-2024-27316)", streams: 1, requests: 1, first: func(f *attacker) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields(":method", "GET")})
-	}, step: func(f *attacker, _ uint32) error { return f.WriteContinuation(1, false, fields("x", "y")) }},
-	{name: "empty CONTINUATION", streams: 1, requests: 1, first: func(f *attacker) error {
-		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields(":method", "GET")})
-	}, step: func(f *attacker, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
-	{name: "RST_STREAM of a stream that has ended", streams: 1, requests: 1, first: func(f *attacker) error { return f.request(1, "/wait") },
-		step: func(f *attacker, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
-	{name: "HEADERS on a stream that was reset", streams: 1, requests: 1, first: func(f *attacker) error {
-		return errors.Join(f.request(1, "/wait"), f.WriteWindowUpdate(1, 0))
-	}, step: func(f *attacker, _ uint32) error {
+	{name: "CONTINUATION (CVE-2024-27316)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
+	}, step: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, encodeHeaders("x", "y")) }},
+	{name: "empty CONTINUATION", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: encodeHeaders(":method", "GET")})
+	}, step: func(f *floodConn, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
+	{name: "RST_STREAM of a stream that has ended", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error { return f.writeRequest(1, "/wait") },
+		step: func(f *floodConn, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
+	{name: "HEADERS on a stream that was reset", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return errors.Join(f.writeRequest(1, "/wait"), f.WriteWindowUpdate(1, 0))
+	}, step: func(f *floodConn, _ uint32) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
 	}},
-	{name: "PING acknowledgements", step: func(f *attacker, _ uint32) error { return f.WritePing(true, [8]byte{}) }},
-	{name: "SETTINGS acknowledgements", step: func(f *attacker, _ uint32) error { return f.WriteSettingsAck() }},
-	{name: "PING (CVE-2019-9512)", step: func(f *attacker, _ uint32) error { return f.WritePing(false, [8]byte{}) }},
-	{name: "SETTINGS (CVE-2019-9515)", step: func(f *attacker, i uint32) error {
+	{name: "PING acknowledgements", step: func(f *floodConn, _ uint32) error { return f.WritePing(true, [8]byte{}) }},
+	{name: "SETTINGS acknowledgements", step: func(f *floodConn, _ uint32) error { return f.WriteSettingsAck() }},
+	{name: "PING (CVE-2019-9512)", step: func(f *floodConn, _ uint32) error { return f.WritePing(false, [8]byte{}) }},
+	{name: "SETTINGS (CVE-2019-9515)", step: func(f *floodConn, i uint32) error {
 		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
 	}},
-	{name: "PRIORITY (CVE-2019-9513)", step: func(f *attacker, i uint32) error {
+	{name: "PRIORITY (CVE-2019-9513)", step: func(f *floodConn, i uint32) error {
 		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
 	}},
-	{name: "WINDOW_UPDATE", step: func(f *attacker, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
-	{name: "empty DATA (CVE-2019-9518)", streams: 1, requests: 1, first: func(f *attacker) error { return f.request(1, "/wait") },
-		step: func(f *attacker, _ uint32) error { return f.WriteData(1, false, nil) }},
-	{name: "an answer taken byte by byte (CVE-2019-9511)", streams: 1, requests: 1, first: func(f *attacker) error {
-		return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}), f.request(1, "/endless"))
-	}, step: func(f *attacker, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
-	{name: "frames of unknown type", step: func(f *attacker, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) }},
+	{name: "WINDOW_UPDATE", step: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
+	{name: "empty DATA (CVE-2019-9518)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error { return f.writeRequest(1, "/wait") },
+		step: func(f *floodConn, _ uint32) error { return f.WriteData(1, false, nil) }},
+	{name: "an answer taken byte by byte (CVE-2019-9511)", maxStreams: 1, maxRequests: 1, setup: func(f *floodConn) error {
+		return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}), f.writeRequest(1, "/endless"))
+	}, step: func(f *floodConn, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+	{name: "frames of unknown type", step: func(f *floodConn, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) }},
 }
 
 // fields are a header block that uses no state.
-func fields(pairs ...string) []byte {
+func encodeHeaders(pairs ...string) []byte {
 	var b bytes.Buffer
 	e := hpack.NewEncoder(&b)
 	for i := 0; i < len(pairs); i += 2 {
@@ -98,14 +98,14 @@ func fields(pairs ...string) []byte {
 }
 
 // request opens a stream: on either port something that the proxy does not end by itself.
-func request(f *http2.Framer, id uint32, path string, more ...string) error {
+func writeRequestHeaders(f *http2.Framer, id uint32, path string, more ...string) error {
 	return f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true,
-		BlockFragment: fields(append([]string{":method", "POST", ":scheme", "http", ":authority", "helloworld:8080", ":path", path}, more...)...)})
+		BlockFragment: encodeHeaders(append([]string{":method", "POST", ":scheme", "http", ":authority", "helloworld:8080", ":path", path}, more...)...)})
 }
 
 // attackers are the places that HTTP/2 can be spoken to.
-func attackers(n *node) map[string]func() (net.Conn, error) {
-	addr := n.forward().String()
+func http2Dialers(n *testEnv) map[string]func() (net.Conn, error) {
+	addr := n.startForwarder().String()
 	return map[string]func() (net.Conn, error){
 		"HBONE port": func() (net.Conn, error) { return n.dialTLS() },
 		"tunnel":     func() (net.Conn, error) { return net.Dial("tcp", addr) },
@@ -117,48 +117,48 @@ func attackers(n *node) map[string]func() (net.Conn, error) {
 func TestFloods(t *testing.T) {
 	var number atomic.Int64 // of the flood under way
 	reached := make([]atomic.Int64, 2*len(floods)+1)
-	n := start(t, ours(t), "127.11.25", appTelling(func(r *http.Request) {
-		of, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
+	n := startEnv(t, waypointSubject(t), "127.11.25", observedApp(func(r *http.Request) {
+		floodID, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
 		if err != nil {
-			of = number.Load()
+			floodID = number.Load()
 		}
-		reached[of].Add(1)
+		reached[floodID].Add(1)
 	}))
-	other := bystander(t, n)
-	before, err := proxyproc.CPU(n.proxy.PID())
+	stopBystander := startBystander(t, n)
+	before, err := proxyproc.CPUTime(n.proxy.PID())
 	testutil.NoError(t, err)
 	// A relay from TCP would drop the GOAWAY that it has not passed on when the tunnel is reset, as it is for who floods on.
-	places, h := attackers(n), n.hboneConn()
-	places["tunnel"] = func() (net.Conn, error) { return n.tunnel(h) }
-	for where, dial := range places {
+	dialers, h := http2Dialers(n), n.dialHBONE()
+	dialers["tunnel"] = func() (net.Conn, error) { return n.openTunnel(h) }
+	for target, dial := range dialers {
 		for _, a := range floods {
-			t.Run(where+"/"+a.name, func(t *testing.T) {
+			t.Run(target+"/"+a.name, func(t *testing.T) {
 				c, err := dial()
 				testutil.NoError(t, err)
 				this := number.Add(1)
-				sent, answers, away := attack(t, c, a, this)
-				if answers > 4000 {
-					t.Errorf("the proxy has sent %d frames", answers)
+				sent, received, goAway := runFlood(t, c, a, this)
+				if received > 4000 {
+					t.Errorf("the proxy has sent %d frames", received)
 				}
 				switch {
-				case away == nil:
+				case goAway == nil:
 					t.Errorf("no GOAWAY after %d steps", sent)
-				case away.ErrCode != http2.ErrCodeEnhanceYourCalm:
-					t.Errorf("GOAWAY %v %q, want ENHANCE_YOUR_CALM", away.ErrCode, away.DebugData())
-				case (away.LastStreamID+1)/2 > a.streams:
-					t.Errorf("%d streams were seen, want at most %d", (away.LastStreamID+1)/2, a.streams)
+				case goAway.ErrCode != http2.ErrCodeEnhanceYourCalm:
+					t.Errorf("GOAWAY %v %q, want ENHANCE_YOUR_CALM", goAway.ErrCode, goAway.DebugData())
+				case (goAway.LastStreamID+1)/2 > a.maxStreams:
+					t.Errorf("%d streams were seen, want at most %d", (goAway.LastStreamID+1)/2, a.maxStreams)
 				}
-				if sent >= steps {
+				if sent >= maxFloodSteps {
 					t.Errorf("the connection survives %d steps", sent)
 				}
-				if got := reached[this].Load(); got > a.requests {
+				if got := reached[this].Load(); got > a.maxRequests {
 					t.Errorf("%d requests have reached the pod", got)
 				}
 			})
 		}
 	}
-	other(t)
-	after, err := proxyproc.CPU(n.proxy.PID())
+	stopBystander(t)
+	after, err := proxyproc.CPUTime(n.proxy.PID())
 	testutil.NoError(t, err)
 	attacks := 2 * len(floods)
 	t.Logf("CPU per attacking connection, with the other client's: %v", (after-before)/time.Duration(attacks))
@@ -169,60 +169,60 @@ func TestFloods(t *testing.T) {
 }
 
 // attack sends until the connection ends, and returns how many steps went out, how many frames came back, and the GOAWAY.
-func attack(t *testing.T, c net.Conn, a flood, number int64) (sent, answers int, away *http2.GoAwayFrame) {
+func runFlood(t *testing.T, c net.Conn, a flood, number int64) (sent, received int, goAway *http2.GoAwayFrame) {
 	t.Helper()
 	defer func() { _ = c.Close() }() // it is over
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
-	told := make(chan *http2.GoAwayFrame, 1)
+	goAways := make(chan *http2.GoAwayFrame, 1)
 	w := bufio.NewWriterSize(c, 4<<10)
-	f := &attacker{http2.NewFramer(w, nil), strconv.FormatInt(number, 10)}
+	f := &floodConn{http2.NewFramer(w, nil), strconv.FormatInt(number, 10)}
 	f.AllowIllegalWrites = true
 	go func() {
 		r := http2.NewFramer(nil, c)
-		for ; ; answers++ {
+		for ; ; received++ {
 			frame, err := r.ReadFrame()
 			if g, ok := frame.(*http2.GoAwayFrame); ok {
-				told <- &http2.GoAwayFrame{FrameHeader: g.FrameHeader, LastStreamID: g.LastStreamID, ErrCode: g.ErrCode}
+				goAways <- &http2.GoAwayFrame{FrameHeader: g.FrameHeader, LastStreamID: g.LastStreamID, ErrCode: g.ErrCode}
 				return
 			}
 			if err != nil {
-				told <- nil
+				goAways <- nil
 				return
 			}
 		}
 	}()
 	_, err := w.WriteString(http2.ClientPreface)
 	err = errors.Join(err, f.WriteSettings())
-	if a.first != nil {
-		err = errors.Join(err, a.first(f))
+	if a.setup != nil {
+		err = errors.Join(err, a.setup(f))
 	}
 	testutil.NoError(t, err)
-	for ; sent < steps; sent++ {
+	for ; sent < maxFloodSteps; sent++ {
 		if err := a.step(f, uint32(sent)); err != nil {
 			break // the connection has ended
 		}
-		if len(told) > 0 {
+		if len(goAways) > 0 {
 			break
 		}
 	}
 	select {
-	case away = <-told:
+	case goAway = <-goAways:
 	case <-time.After(2 * time.Minute):
 		t.Fatal("the connection's deadline does not end it")
 	}
-	return sent, answers, away
+	return sent, received, goAway
 }
 
 // app answers at once, but not to /wait, and to /endless without end. It counts what it gets.
-func app(reached *atomic.Int64) func(net.Conn) {
-	return appTelling(func(*http.Request) { reached.Add(1) })
+func countingApp(reached *atomic.Int64) func(net.Conn) {
+	return observedApp(func(*http.Request) { reached.Add(1) })
 }
 
 // appTelling is app with a function that hears of each request.
-func appTelling(reached func(*http.Request)) func(net.Conn) {
+func observedApp(reached func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
-		l := &oneConn{c: make(chan net.Conn, 1)}
-		l.c <- c
+		l := &singleConnListener{conns: make(chan net.Conn, 1)}
+		l.conns <- c
 		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/bystander" {
 				fmt.Fprint(w, "hello\n")
@@ -230,7 +230,7 @@ func appTelling(reached func(*http.Request)) func(net.Conn) {
 			}
 			reached(r)
 			for r.URL.Path == "/endless" {
-				if _, err := w.Write(pattern); err != nil {
+				if _, err := w.Write(bodyPattern); err != nil {
 					return
 				}
 			}
@@ -240,7 +240,7 @@ func appTelling(reached func(*http.Request)) func(net.Conn) {
 }
 
 // untilPong gives each the frames that come before the answer to a PING.
-func untilPong(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
+func readUntilPingAck(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 	t.Helper()
 	for {
 		frame, err := f.ReadFrame()
@@ -259,9 +259,9 @@ func untilPong(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 
 // bystander makes requests one after the other, on an HBONE connection of its own, until the function that it returns is called;
 // that one reports any that failed.
-func bystander(t *testing.T, n *node) (stop func(*testing.T)) {
+func startBystander(t *testing.T, n *testEnv) (stop func(*testing.T)) {
 	t.Helper()
-	tunnel, err := n.tunnel(n.hboneConn())
+	tunnel, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
 	end, done := make(chan struct{}), make(chan error, 1)
 	requests := 0
@@ -297,7 +297,7 @@ func bystander(t *testing.T, n *node) (stop func(*testing.T)) {
 			if err != nil || requests == 0 {
 				t.Errorf("another client, after %d requests: %v", requests, err)
 			}
-		case <-time.After(patience):
+		case <-time.After(defaultTimeout):
 			t.Error("another client gets no answer")
 		}
 	}
@@ -306,26 +306,26 @@ func bystander(t *testing.T, n *node) (stop func(*testing.T)) {
 // A header list that is small on the wire and huge when decoded is answered with 431, costs no memory, and the connection goes on.
 func TestHugeHeaderLists(t *testing.T) {
 	var reached atomic.Int64
-	n := start(t, ours(t), "127.11.26", app(&reached))
-	other := bystander(t, n)
+	n := startEnv(t, waypointSubject(t), "127.11.26", countingApp(&reached))
+	stopBystander := startBystander(t, n)
 	const wanted = ":method\x00GET\x00:scheme\x00http\x00:authority\x00helloworld:8080\x00:path\x00/"
 	indexed := func(name string) []byte {
-		return append(fields(strings.Split(wanted, "\x00")...), manyReferences(name)...)
+		return append(encodeHeaders(strings.Split(wanted, "\x00")...), hpackBomb(name)...)
 	}
 	cases := map[string][]byte{
 		"cookie crumbs by reference (CVE-2026-47774)": indexed("cookie"),
 		"one field by reference":                      indexed("x"),
-		"small cookie crumbs":                         fields(append(strings.Split(wanted, "\x00"), repeat("cookie", "a", 2000)...)...),
-		"small fields":                                fields(append(strings.Split(wanted, "\x00"), repeat("x", "a", 2000)...)...),
+		"small cookie crumbs":                         encodeHeaders(append(strings.Split(wanted, "\x00"), repeatHeader("cookie", "a", 2000)...)...),
+		"small fields":                                encodeHeaders(append(strings.Split(wanted, "\x00"), repeatHeader("x", "a", 2000)...)...),
 	}
 	before := peakMemory(t, n)
-	for where, dial := range attackers(n) {
+	for target, dial := range http2Dialers(n) {
 		for name, block := range cases {
-			t.Run(where+"/"+name, func(t *testing.T) {
+			t.Run(target+"/"+name, func(t *testing.T) {
 				c, err := dial()
 				testutil.NoError(t, err)
 				defer func() { _ = c.Close() }() // it is over
-				_ = c.SetDeadline(time.Now().Add(patience))
+				_ = c.SetDeadline(time.Now().Add(defaultTimeout))
 				f := http2.NewFramer(c, c)
 				_, err = io.WriteString(c, http2.ClientPreface)
 				testutil.NoError(t, errors.Join(err, f.WriteSettings()))
@@ -337,18 +337,18 @@ func TestHugeHeaderLists(t *testing.T) {
 						testutil.NoError(t, f.WriteContinuation(2*i+1, true, rest))
 					}
 				}
-				answers := 0
+				received := 0
 				decoder := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
 					if h.Name == ":status" {
-						if answers++; h.Value != "431" {
+						if received++; h.Value != "431" {
 							t.Errorf("status %s", h.Value)
 						}
 					}
 				})
-				for answers < times {
+				for received < times {
 					frame, err := f.ReadFrame()
 					if err != nil {
-						t.Fatalf("%d answers to %d requests: %v", answers, times, err)
+						t.Fatalf("%d answers to %d requests: %v", received, times, err)
 					}
 					if h, ok := frame.(*http2.HeadersFrame); ok {
 						_, err := decoder.Write(h.HeaderBlockFragment())
@@ -356,11 +356,11 @@ func TestHugeHeaderLists(t *testing.T) {
 					}
 				}
 				testutil.NoError(t, f.WritePing(false, [8]byte{1}))
-				untilPong(t, f, func(http2.Frame) {})
+				readUntilPingAck(t, f, func(http2.Frame) {})
 			})
 		}
 	}
-	other(t)
+	stopBystander(t)
 	if got := reached.Load(); got > 0 {
 		t.Errorf("%d requests have reached the pod", got)
 	}
@@ -371,7 +371,7 @@ func TestHugeHeaderLists(t *testing.T) {
 }
 
 // manyReferences is a field of 3 KB once in full, and then 12,000 times as a reference of one byte.
-func manyReferences(name string) []byte {
+func hpackBomb(name string) []byte {
 	const size = 3000
 	b := hpack.AppendHuffmanString([]byte{0x40, 0x80 | byte(hpack.HuffmanEncodeLength(name))}, name)
 	b = append(b, 0x7f, (size-127)&0x7f|0x80, (size-127)>>7) // a length of 127 and more, without Huffman
@@ -379,7 +379,7 @@ func manyReferences(name string) []byte {
 	return append(b, bytes.Repeat([]byte{0x80 | 62}, 12_000)...)
 }
 
-func repeat(name, value string, n int) (pairs []string) {
+func repeatHeader(name, value string, n int) (pairs []string) {
 	for range n {
 		pairs = append(pairs, name, value)
 	}
@@ -387,7 +387,7 @@ func repeat(name, value string, n int) (pairs []string) {
 }
 
 // peakMemory is the most resident memory that the proxy has had, in bytes.
-func peakMemory(t *testing.T, n *node) int64 {
+func peakMemory(t *testing.T, n *testEnv) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))
 	testutil.NoError(t, err)
@@ -398,11 +398,11 @@ func peakMemory(t *testing.T, n *node) int64 {
 }
 
 // HTTP/1.1 heads without an end: what one may hold is bounded, and a bound that is passed ends the connection with an answer.
-func TestEndlessHeads(t *testing.T) {
+func TestEndlessHeadersAreRejected(t *testing.T) {
 	var reached atomic.Int64
-	n := start(t, ours(t), "127.11.27", app(&reached))
-	other := bystander(t, n)
-	addr := n.forward().String()
+	n := startEnv(t, waypointSubject(t), "127.11.27", countingApp(&reached))
+	stopBystander := startBystander(t, n)
+	addr := n.startForwarder().String()
 	for name, head := range map[string]struct{ first, then string }{
 		"request line":          {"GET /", strings.Repeat("a", 4096)},
 		"a field":               {"GET / HTTP/1.1\r\nHost: a\r\nX: ", strings.Repeat("a", 4096)},
@@ -417,7 +417,7 @@ func TestEndlessHeads(t *testing.T) {
 			c, err := net.Dial("tcp", addr)
 			testutil.NoError(t, err)
 			defer func() { _ = c.Close() }() // it is over
-			_ = c.SetDeadline(time.Now().Add(patience))
+			_ = c.SetDeadline(time.Now().Add(defaultTimeout))
 			ended := make(chan string, 1)
 			go func() {
 				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
@@ -443,27 +443,27 @@ func TestEndlessHeads(t *testing.T) {
 			}
 		})
 	}
-	other(t)
+	stopBystander(t)
 }
 
 // A hundred requests that never end, each with nearly as long a head as is allowed, hold no more than that, and a client on another
 // connection is served.
-func TestHalfOpenRequests(t *testing.T) {
+func TestIncompleteRequestsUseBoundedMemory(t *testing.T) {
 	var reached atomic.Int64
-	n := start(t, ours(t), "127.11.28", app(&reached))
-	other := bystander(t, n)
+	n := startEnv(t, waypointSubject(t), "127.11.28", countingApp(&reached))
+	stopBystander := startBystander(t, n)
 	before := peakMemory(t, n)
-	h := n.hboneConn()
+	h := n.dialHBONE()
 	const size = 50 << 10
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", size/1026)
 	for range 100 {
-		tunnel, err := n.tunnel(h)
+		tunnel, err := n.openTunnel(h)
 		testutil.NoError(t, err)
 		_, err = io.WriteString(tunnel, head)
 		testutil.NoError(t, err)
 	}
 	time.Sleep(200 * time.Millisecond) // the bystander's turn
-	other(t)
+	stopBystander(t)
 	if got := reached.Load(); got > 0 {
 		t.Errorf("%d requests have reached the pod", got)
 	}
@@ -473,9 +473,9 @@ func TestHalfOpenRequests(t *testing.T) {
 }
 
 // Who connects and says nothing is cut off: before the handshake, and before the first SETTINGS.
-func TestSilentConnections(t *testing.T) {
+func TestSilentConnectionsTimeOut(t *testing.T) {
 	t.Parallel()
-	n := start(t, ours(t), "127.11.29", httpApp)
+	n := startEnv(t, waypointSubject(t), "127.11.29", helloApp)
 	for name, dial := range map[string]func() (net.Conn, error){
 		"before TLS":      func() (net.Conn, error) { return net.Dial("tcp", n.config.Address()) },
 		"before SETTINGS": func() (net.Conn, error) { return n.dialTLS() },

@@ -19,13 +19,13 @@ import (
 
 // A waypoint is replaced under load, and no request is lost. Its clients' ztunnels hear a second after SIGTERM that the endpoint has gone, and until
 // then go on opening tunnels to it. They try nothing twice, and neither do the applications: they send POST.
-func TestNothingIsLostInADrain(t *testing.T) {
-	app := served(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+func TestDrainLosesNoRequests(t *testing.T) {
+	app := appFromHandler(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // the answer shows what has come
 		_, _ = fmt.Fprintf(w, "got %s", body)
 	}))
-	old, next := start(t, ours(t), "127.11.61", app), start(t, ours(t), "127.11.62", app)
-	before, after := old.ztunnel(), next.ztunnel()
+	old, next := startEnv(t, waypointSubject(t), "127.11.61", app), startEnv(t, waypointSubject(t), "127.11.62", app)
+	before, after := old.newZtunnelPool(), next.newZtunnelPool()
 	var withdrawn atomic.Bool
 	connect := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if withdrawn.Load() {
@@ -40,12 +40,12 @@ func TestNothingIsLostInADrain(t *testing.T) {
 	var workers sync.WaitGroup
 	var sent, lost atomic.Int64
 	for i := range clients {
-		client := &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0}}
+		client := &http.Client{Timeout: defaultTimeout, Transport: &http.Transport{DialContext: connect, DisableKeepAlives: i%2 == 0}}
 		workers.Go(func() {
 			defer client.CloseIdleConnections()
 			for ctx.Err() == nil {
 				sent.Add(1)
-				if err := post(client); err != nil {
+				if err := sendPost(client); err != nil {
 					lost.Add(1)
 					t.Errorf("withdrawn %t: %v", withdrawn.Load(), err)
 				}
@@ -56,42 +56,42 @@ func TestNothingIsLostInADrain(t *testing.T) {
 	time.Sleep(time.Second)
 	withdrawal := time.AfterFunc(time.Second, func() { withdrawn.Store(true) })
 	defer withdrawal.Stop()
-	ending, cancel := context.WithTimeout(ctx, 2*patience)
+	ending, cancel := context.WithTimeout(ctx, 2*defaultTimeout)
 	defer cancel()
-	if err := old.proxy.(proxyproc.Ender).End(ending); err != nil {
+	if err := old.proxy.(proxyproc.Terminator).End(ending); err != nil {
 		t.Error(err)
 	}
 	time.Sleep(500 * time.Millisecond)
 	stop()
 	workers.Wait()
-	gone, all := before.Draining()
-	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(), sent.Load(), gone, all)
-	if gone == 0 {
+	drained, all := before.ConnCounts()
+	t.Logf("%d of %d requests are lost; %d of %d connections to the old waypoint were sent a GOAWAY", lost.Load(), sent.Load(), drained, all)
+	if drained == 0 {
 		t.Error("nobody was told that the waypoint ends")
 	}
 }
 
-func post(client *http.Client) error {
-	answer, err := client.Post("http://helloworld:5000/hello", "text/plain", strings.NewReader("this"))
+func sendPost(client *http.Client) error {
+	resp, err := client.Post("http://helloworld:5000/hello", "text/plain", strings.NewReader("this"))
 	if err != nil {
 		return err
 	}
-	body, err := io.ReadAll(answer.Body)
-	_ = answer.Body.Close() // read to its end
-	if err == nil && (answer.StatusCode != http.StatusOK || string(body) != "got this") {
-		err = fmt.Errorf("%s: %q", answer.Status, body)
+	body, err := io.ReadAll(resp.Body)
+	_ = resp.Body.Close() // read to its end
+	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "got this") {
+		err = fmt.Errorf("%s: %q", resp.Status, body)
 	}
 	return err
 }
 
 // ztunnel is the client's side of HBONE as strict as the real one.
-func (n *node) ztunnel() *ztun.Pool {
+func (n *testEnv) newZtunnelPool() *ztun.Pool {
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(n.ca.RootPEM)
 	p := &ztun.Pool{
-		Busy:     2 * time.Millisecond,
-		Identity: &ztun.Identity{SPIFFE: n.client.SPIFFE, Certificate: n.client.Certificate, Roots: roots},
-		Address:  func(context.Context) (string, error) { return n.config.Address(), nil },
+		OpenDelay: 2 * time.Millisecond,
+		Identity:  &ztun.Identity{SPIFFE: n.client.SPIFFE, Certificate: n.client.Certificate, Roots: roots},
+		Address:   func(context.Context) (string, error) { return n.config.Address(), nil },
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", address)
 		},

@@ -19,84 +19,84 @@ import (
 )
 
 // hugeStreams is more than ztunnel's window for a connection has room for: four of them fill it.
-const hugeStreams = 10
+const hugeStreamCount = 10
 
 // Downloads that nobody reads do not stand in the way of what else is on their HBONE connection, although the client gives credit only
 // for what has been read; nor do downloads that are read as fast as they come.
-func TestNeighboursOfDownloads(t *testing.T) {
+func TestDownloadsDoNotBlockOtherTunnels(t *testing.T) {
 	var moved atomic.Int64
-	app := edgeApp(t)
-	n := start(t, ours(t), "127.11.41", func(c net.Conn) { app(&countedConn{Conn: c, written: &moved}) })
-	target := load.Target{Addr: n.config.Address(), TLS: n.tls, Authority: n.config.Authority(), Service: "helloworld", CreditWhenRead: true}
+	app := transferApp(t)
+	n := startEnv(t, waypointSubject(t), "127.11.41", func(c net.Conn) { app(&writeCountingConn{Conn: c, written: &moved}) })
+	target := load.Target{Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld", CreditWhenRead: true}
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
 		t.Run(name, func(t *testing.T) {
 			c, err := load.Dial(t.Context(), target)
 			testutil.NoError(t, err)
 			defer c.Close()
-			neighbour, err := c.Tunnel()
+			neighbor, err := c.OpenTunnel()
 			testutil.NoError(t, err)
-			for range hugeStreams {
-				huge, err := c.Tunnel()
+			for range hugeStreamCount {
+				huge, err := c.OpenTunnel()
 				testutil.NoError(t, err)
 				if read {
-					go func() { _ = huge.Do(target.Get("/download", edgeBody)) }() // for as long as the test takes
+					go func() { _ = huge.Do(target.Get("/download", largeBodySize)) }() // for as long as the test takes
 					continue
 				}
-				testutil.NoError(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
+				testutil.NoError(t, runWithTimeout(huge.Reset, func() error { return huge.DoAndStall(target.Get("/download", largeBodySize)) }))
 			}
 			small := target.Get("/small", int64(len("small")))
-			ask := func() {
-				testutil.NoError(t, inTime(neighbour.Reset, func() error { return neighbour.Do(small) }))
-				other, err := c.Tunnel()
+			sendRequests := func() {
+				testutil.NoError(t, runWithTimeout(neighbor.Reset, func() error { return neighbor.Do(small) }))
+				other, err := c.OpenTunnel()
 				testutil.NoError(t, err)
-				testutil.NoError(t, inTime(other.Reset, func() error { return other.Do(small) }))
+				testutil.NoError(t, runWithTimeout(other.Reset, func() error { return other.Do(small) }))
 				testutil.NoError(t, other.Close())
 			}
 			if read {
 				for range 30 {
-					ask()
+					sendRequests()
 				}
 				return
 			}
-			untilStill(&moved, ask)
+			repeatUntilStalled(&moved, sendRequests)
 		})
 	}
 }
 
 // Clients that keep their connections go on beside downloads that nobody reads, for longer than it takes until a ztunnel gives any of their
 // tunnels credit.
-func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
+func TestUnreadDownloadsDoNotStallKeepAliveClients(t *testing.T) {
 	const clients, requests, late = 8, 5000, time.Second
-	n := start(t, ours(t), "127.11.47", edgeApp(t))
-	target := load.Target{Addr: n.config.Address(), TLS: n.tls, Authority: n.config.Authority(), Service: "helloworld", CreditWhenRead: true}
+	n := startEnv(t, waypointSubject(t), "127.11.47", transferApp(t))
+	target := load.Target{Addr: n.config.Address(), TLS: n.clientTLS, Authority: n.config.Authority(), Host: "helloworld", CreditWhenRead: true}
 	c, err := load.Dial(t.Context(), target)
 	testutil.NoError(t, err)
 	defer c.Close()
-	for range hugeStreams {
-		huge, err := c.Tunnel()
+	for range hugeStreamCount {
+		huge, err := c.OpenTunnel()
 		testutil.NoError(t, err)
-		testutil.NoError(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
+		testutil.NoError(t, runWithTimeout(huge.Reset, func() error { return huge.DoAndStall(target.Get("/download", largeBodySize)) }))
 	}
-	for _, of := range []struct {
+	for _, tc := range []struct {
 		path   string
 		length int64
 		each   int
 	}{{"/small", int64(len("small")), requests / clients}, {"/page", pageLength, 50}} {
-		t.Run(of.path, func(t *testing.T) {
+		t.Run(tc.path, func(t *testing.T) {
 			var g errgroup.Group
-			var worst, lateOnes atomic.Int64
+			var worst, lateCount atomic.Int64
 			for range clients {
-				kept, err := c.Tunnel()
+				kept, err := c.OpenTunnel()
 				testutil.NoError(t, err)
 				g.Go(func() error {
-					for range of.each {
+					for range tc.each {
 						began := time.Now()
-						if err := inTime(kept.Reset, func() error { return kept.Do(target.Get(of.path, of.length)) }); err != nil {
+						if err := runWithTimeout(kept.Reset, func() error { return kept.Do(target.Get(tc.path, tc.length)) }); err != nil {
 							return err
 						}
 						took := time.Since(began)
 						if took > late {
-							lateOnes.Add(1)
+							lateCount.Add(1)
 						}
 						for old := worst.Load(); int64(took) > old && !worst.CompareAndSwap(old, int64(took)); old = worst.Load() {
 						}
@@ -105,8 +105,8 @@ func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
 				})
 			}
 			testutil.NoError(t, g.Wait())
-			t.Logf("%d requests, the slowest took %v", clients*of.each, time.Duration(worst.Load()))
-			if k := lateOnes.Load(); k > 0 {
+			t.Logf("%d requests, the slowest took %v", clients*tc.each, time.Duration(worst.Load()))
+			if k := lateCount.Load(); k > 0 {
 				t.Errorf("%d of them took more than %v", k, late)
 			}
 		})
@@ -115,8 +115,8 @@ func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
 
 // Uploads that the pod does not read do not stand in the way of what else goes over the proxy's connection to it, whichever client it
 // is from. The pod gives credit only for what its application has read.
-func TestNeighboursOfUploads(t *testing.T) {
-	stalled := make(chan struct{}, hugeStreams)
+func TestUnreadUploadsDoNotBlockOtherTunnels(t *testing.T) {
+	stalled := make(chan struct{}, hugeStreamCount)
 	mux := http.NewServeMux()
 	mux.HandleFunc("/small", func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "small") })
 	mux.HandleFunc("/stall", func(http.ResponseWriter, *http.Request) {
@@ -124,37 +124,37 @@ func TestNeighboursOfUploads(t *testing.T) {
 		<-t.Context().Done()
 	})
 	var connections atomic.Int64
-	n := startWith(t, ours(t), "127.11.42", func(addr string, config *tls.Config) {
-		strictPod(t, addr, config, &connections, served(t, mux))
-	}, withoutPolicy)
-	uploads := n.hboneConn()
+	n := startEnvWithPod(t, waypointSubject(t), "127.11.42", func(addr string, config *tls.Config) {
+		startStrictPod(t, addr, config, &connections, appFromHandler(t, mux))
+	}, removeRBACFilters)
+	uploads := n.dialHBONE()
 	var huge []message.Conn
-	for range hugeStreams {
-		c, err := n.tunnel(uploads)
+	for range hugeStreamCount {
+		c, err := n.openTunnel(uploads)
 		testutil.NoError(t, err)
-		testutil.NoError(t, begin(c, "/stall"))
+		testutil.NoError(t, beginLargeTransfer(c, "/stall"))
 		<-stalled
 		huge = append(huge, c)
 	}
-	same, err := n.tunnel(uploads)
+	same, err := n.openTunnel(uploads)
 	testutil.NoError(t, err)
-	another, err := n.tunnel(n.hboneConn())
+	another, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
-	testutil.NoError(t, ask(same)) // has a tunnel to the pod from now on; one that is needed while the connection's output is full would get another connection
+	testutil.NoError(t, smallRoundTrip(same)) // has a tunnel to the pod from now on; one that is needed while the connection's output is full would get another connection
 	var sent atomic.Int64
 	for _, c := range huge {
 		go func() {
 			for {
-				k, err := c.Write(pattern)
+				k, err := c.Write(bodyPattern)
 				if sent.Add(int64(k)); err != nil {
 					return // the test is over
 				}
 			}
 		}()
 	}
-	untilStill(&sent, func() {
+	repeatUntilStalled(&sent, func() {
 		for _, c := range []message.Conn{same, another} {
-			testutil.NoError(t, ask(c))
+			testutil.NoError(t, smallRoundTrip(c))
 		}
 	})
 	if got := connections.Load(); got != 1 {
@@ -163,11 +163,11 @@ func TestNeighboursOfUploads(t *testing.T) {
 }
 
 // untilStill calls ask again and again, until what others move has stood still for a hundred times.
-func untilStill(moved *atomic.Int64, ask func()) {
+func repeatUntilStalled(moved *atomic.Int64, sendRequests func()) {
 	const own = 4 << 10 // bytes that ask may move itself
 	for still := 0; still < 100; still++ {
 		before := moved.Load()
-		ask()
+		sendRequests()
 		if moved.Load()-before > own {
 			still = 0
 		}
@@ -175,8 +175,8 @@ func untilStill(moved *atomic.Int64, ask func()) {
 }
 
 // inTime ends a tunnel in which what is small does not come.
-func inTime(reset func(), do func() error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), 6*patience)
+func runWithTimeout(reset func(), do func() error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 6*defaultTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, reset)()
 	if err := do(); err != nil {
@@ -185,12 +185,12 @@ func inTime(reset func(), do func() error) error {
 	return nil
 }
 
-type countedConn struct {
+type writeCountingConn struct {
 	net.Conn
 	written *atomic.Int64
 }
 
-func (c *countedConn) Write(p []byte) (int, error) {
+func (c *writeCountingConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	c.written.Add(int64(n))
 	return n, err

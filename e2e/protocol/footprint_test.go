@@ -13,25 +13,25 @@ import (
 
 // What docs/concepts/memory.md promises, in bytes: the measured values and a third more.
 const (
-	perConnection = 48 << 10 // an HBONE connection of a client
-	perIdleTunnel = 3 << 10  // that has had a request, and none for two seconds
-	perRequest    = 40 << 10 // under way: its tunnel, its stream to the pod, the buffers and stacks of a slow one
+	maxBytesPerConnection = 48 << 10 // an HBONE connection of a client
+	maxBytesPerIdleTunnel = 3 << 10  // that has had a request, and none for two seconds
+	maxBytesPerRequest    = 40 << 10 // under way: its tunnel, its stream to the pod, the buffers and stacks of a slow one
 )
 
 // What a connection, an idle tunnel and a request under way cost is what the documentation says.
-func TestFootprint(t *testing.T) {
+func TestMemoryFootprint(t *testing.T) {
 	t.Parallel()
-	n := startEdited(t, ours(t), "127.11.47", edgeApp(t), withoutPolicy)
+	n := startEnvWithEdit(t, waypointSubject(t), "127.11.58", transferApp(t), removeRBACFilters)
 	inUse := func() int64 {
 		t.Helper()
-		b, err := n.proxy.(proxyproc.User).InUse()
+		b, err := n.proxy.(proxyproc.MemoryReporter).InUse()
 		testutil.NoError(t, err)
 		return b
 	}
-	warm, err := n.tunnel(n.hboneConn())
+	warm, err := n.openTunnel(n.dialHBONE())
 	testutil.NoError(t, err)
 	for range 200 {
-		testutil.NoError(t, ask(warm))
+		testutil.NoError(t, smallRoundTrip(warm))
 	}
 	const conns, tunnels, requests = 100, 50, 500
 	idle := func() { time.Sleep(4 * time.Second) } // until goroutines have been given back
@@ -39,9 +39,9 @@ func TestFootprint(t *testing.T) {
 	open := func(each int) (all []message.Conn) {
 		for _, h := range hs {
 			for range each {
-				c, err := n.tunnel(h)
+				c, err := n.openTunnel(h)
 				testutil.NoError(t, err)
-				testutil.NoError(t, ask(c))
+				testutil.NoError(t, smallRoundTrip(c))
 				all = append(all, c)
 			}
 		}
@@ -51,7 +51,7 @@ func TestFootprint(t *testing.T) {
 	idle()
 	none := inUse()
 	for range conns {
-		hs = append(hs, n.hboneConn())
+		hs = append(hs, n.dialHBONE())
 	}
 	open(1)
 	idle()
@@ -71,11 +71,11 @@ func TestFootprint(t *testing.T) {
 	r := (busy-many)/requests + b
 	t.Logf("a connection %.1f KiB, an idle tunnel %.2f KiB, a request under way %.1f KiB", float64(a)/1024, float64(b)/1024, float64(r)/1024)
 	for _, c := range []struct {
-		what           string
-		measured, most int64
-	}{{"a connection", a, perConnection}, {"an idle tunnel", b, perIdleTunnel}, {"a request under way", r, perRequest}} {
-		if c.measured > c.most {
-			t.Errorf("%s takes %d bytes; %d are documented", c.what, c.measured, c.most)
+		name            string
+		measured, limit int64
+	}{{"a connection", a, maxBytesPerConnection}, {"an idle tunnel", b, maxBytesPerIdleTunnel}, {"a request under way", r, maxBytesPerRequest}} {
+		if c.measured > c.limit {
+			t.Errorf("%s takes %d bytes; %d are documented", c.name, c.measured, c.limit)
 		}
 	}
 }

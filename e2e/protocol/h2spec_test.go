@@ -23,18 +23,18 @@ import (
 )
 
 // exception is a case of h2spec that does not pass, and need not.
-type exception struct {
-	id     string // "http2/5.1.1/2": h2spec's name of the case
-	actual string // how it ends: "skipped", or a part of h2spec's complaint
-	reason string // the words of RFC 9113 that allow it
+type h2specException struct {
+	id      string // "http2/5.1.1/2": h2spec's name of the case
+	outcome string // how it ends: "skipped", or a part of h2spec's complaint
+	reason  string // the words of RFC 9113 that allow it
 }
 
 // onHBONE and inTunnel are all exceptions.
 var (
-	onHBONE  = []exception{}
-	inTunnel = []exception{{
-		id:     "http2/3.5/2",
-		actual: "the frame header looked like an HTTP/1.1 header",
+	hboneExceptions  = []h2specException{}
+	tunnelExceptions = []h2specException{{
+		id:      "http2/3.5/2",
+		outcome: "the frame header looked like an HTTP/1.1 header",
 		reason: `3.4: "A GOAWAY frame (Section 6.8) MAY be omitted in this case, since an invalid preface indicates that the peer is ` +
 			`not using HTTP/2." A port of the mesh that takes HTTP takes HTTP/1.1 as well, without TLS and so without ALPN (3.3, prior ` +
 			`knowledge): what does not begin with the preface is HTTP/1.1, is answered with an HTTP/1.1 400 since it is no request ` +
@@ -48,8 +48,8 @@ var (
 // request has ended. Nine cases need a body in the answer or a request that is still under way. So one route more leads to the
 // service.
 func TestH2specOnTheHBONEPort(t *testing.T) {
-	n := startEdited(t, ours(t), "127.11.21", httpApp, func(r *testmesh.Resources) {
-		withoutPolicy(r)
+	n := startEnvWithEdit(t, waypointSubject(t), "127.11.21", helloApp, func(r *testmesh.Resources) {
+		removeRBACFilters(r)
 		added := 0
 		r.EachObject(func(o map[string]any) {
 			if o["stat_prefix"] != "connect_terminate" {
@@ -72,29 +72,29 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 	}
 	testutil.NoError(t, os.WriteFile(c.CertFile, n.client.CertPEM, 0o600))
 	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.client.KeyPEM, 0o600))
-	runH2spec(t, c, onHBONE)
+	runH2spec(t, c, hboneExceptions)
 }
 
 // The same on HTTP/2 that a client speaks inside its tunnel, with an HTTP/1.1 server at the far end.
 func TestH2specInsideATunnel(t *testing.T) {
-	n := start(t, ours(t), "127.11.22", httpApp)
-	addr := n.forward()
-	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, inTunnel)
+	n := startEnv(t, waypointSubject(t), "127.11.22", helloApp)
+	addr := n.startForwarder()
+	runH2spec(t, &config.Config{Host: addr.Addr().String(), Port: int(addr.Port())}, tunnelExceptions)
 }
 
 // runH2spec runs each case on a connection of its own. h2spec's own runner prints to standard output and ends the process when
 // it cannot connect; the cases are all that is used of it.
-func runH2spec(t *testing.T, c *config.Config, exceptions []exception) {
+func runH2spec(t *testing.T, c *config.Config, exceptions []h2specException) {
 	c.Path, c.Timeout, c.MaxHeaderLen, c.Strict = "/", 3*time.Second, 4000, true
 	count, seen := 0, map[string]bool{}
 	t.Run("cases", func(t *testing.T) {
 		for _, g := range []*spec.TestGroup{generic.Spec(), http2.Spec(), hpack.Spec()} {
-			eachCase(g, func(id string, tc *spec.TestCase) {
+			forEachH2specCase(g, func(id string, tc *spec.TestCase) {
 				count++
 				seen[id] = true
 				t.Run(id, func(t *testing.T) {
 					t.Parallel()
-					check(t, id, tc, runCase(c, tc), exceptions)
+					checkH2specResult(t, id, tc, runH2specCase(c, tc), exceptions)
 				})
 			})
 		}
@@ -110,16 +110,16 @@ func runH2spec(t *testing.T, c *config.Config, exceptions []exception) {
 }
 
 // eachCase calls f for the cases of a group, in h2spec's order, with their names.
-func eachCase(g *spec.TestGroup, f func(id string, tc *spec.TestCase)) {
+func forEachH2specCase(g *spec.TestGroup, f func(id string, tc *spec.TestCase)) {
 	for i, tc := range slices.Concat(g.Tests, g.StrictTests) {
 		f(fmt.Sprintf("%s/%d", g.ID(), i+1), tc)
 	}
 	for _, sub := range g.Groups {
-		eachCase(sub, f)
+		forEachH2specCase(sub, f)
 	}
 }
 
-func runCase(c *config.Config, tc *spec.TestCase) error {
+func runH2specCase(c *config.Config, tc *spec.TestCase) error {
 	own := *c // it is written to
 	conn, err := spec.Dial(&own)
 	if err != nil {
@@ -129,36 +129,36 @@ func runCase(c *config.Config, tc *spec.TestCase) error {
 	return tc.Run(&own, conn)
 }
 
-func check(t *testing.T, id string, tc *spec.TestCase, err error, exceptions []exception) {
+func checkH2specResult(t *testing.T, id string, tc *spec.TestCase, err error, exceptions []h2specException) {
 	t.Helper()
-	what := "passed"
+	outcome := "passed"
 	switch {
 	case errors.Is(err, spec.ErrSkipped):
-		what = "skipped"
+		outcome = "skipped"
 	case err != nil:
-		what = err.Error()
+		outcome = err.Error()
 	}
-	i := slices.IndexFunc(exceptions, func(e exception) bool { return e.id == id })
+	i := slices.IndexFunc(exceptions, func(e h2specException) bool { return e.id == id })
 	switch {
-	case i >= 0 && !strings.Contains(what, exceptions[i].actual):
-		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, what, exceptions[i].actual)
+	case i >= 0 && !strings.Contains(outcome, exceptions[i].outcome):
+		t.Errorf("%s (%s): %s; the table of exceptions has %q", tc.Desc, tc.Requirement, outcome, exceptions[i].outcome)
 	case i < 0 && err != nil:
-		t.Errorf("%s (%s): %s", tc.Desc, tc.Requirement, what)
+		t.Errorf("%s (%s): %s", tc.Desc, tc.Requirement, outcome)
 	}
 }
 
 // httpApp is the application: it answers anything with a body.
-func httpApp(c net.Conn) {
-	l := &oneConn{c: make(chan net.Conn, 1)}
-	l.c <- c
-	_ = (&http.Server{ReadHeaderTimeout: patience, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+func helloApp(c net.Conn) {
+	l := &singleConnListener{conns: make(chan net.Conn, 1)}
+	l.conns <- c
+	_ = (&http.Server{ReadHeaderTimeout: defaultTimeout, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprint(w, "hello\n")
 	})}).Serve(l) // ends with the process, as l does
 }
 
 // oneConn is a listener for one connection. It never ends: the connection's goroutine belongs to the server.
-type oneConn struct{ c chan net.Conn }
+type singleConnListener struct{ conns chan net.Conn }
 
-func (l *oneConn) Accept() (net.Conn, error) { return <-l.c, nil }
-func (l *oneConn) Close() error              { return nil }
-func (l *oneConn) Addr() net.Addr            { return &net.TCPAddr{} }
+func (l *singleConnListener) Accept() (net.Conn, error) { return <-l.conns, nil }
+func (l *singleConnListener) Close() error              { return nil }
+func (l *singleConnListener) Addr() net.Addr            { return &net.TCPAddr{} }

@@ -17,12 +17,12 @@ import (
 
 // mostUnseen is how many streams may be reset before a server written with Rust's h2, such as ztunnel, has looked at them. With one more it
 // ends the connection, and with it the tunnels of everybody.
-const mostUnseen = 20
+const maxPendingAcceptResets = 20
 
 // A client that gives its requests up before they have been looked at does not make the proxy lose its connection to a pod's node.
-func TestResetsOfUnseenStreams(t *testing.T) {
+func TestEarlyResetsStayWithinZtunnelLimit(t *testing.T) {
 	var tunnels, worst atomic.Int64
-	n := startWith(t, ours(t), "127.11.56", func(addr string, config *tls.Config) {
+	n := startEnvWithPod(t, waypointSubject(t), "127.11.56", func(addr string, config *tls.Config) {
 		l, err := tls.Listen("tcp", addr, config)
 		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
@@ -32,20 +32,20 @@ func TestResetsOfUnseenStreams(t *testing.T) {
 				if err != nil {
 					return // the test is over
 				}
-				go countUnseen(c, &tunnels, &worst)
+				go countPendingAcceptResets(c, &tunnels, &worst)
 			}
 		}()
-	}, withoutPolicy)
+	}, removeRBACFilters)
 	for range 5 {
-		h := n.hboneConn()
+		h := n.dialHBONE()
 		for i := range 6 {
-			tunnel, err := n.tunnel(h)
+			tunnel, err := n.openTunnel(h)
 			testutil.NoError(t, err)
 			_, err = io.WriteString(tunnel, http2.ClientPreface)
 			f := http2.NewFramer(tunnel, nil)
 			testutil.NoError(t, errors.Join(err, f.WriteSettings()))
 			for id := uint32(1); id < 160; id += 2 {
-				testutil.NoError(t, request(f, id, "/"))
+				testutil.NoError(t, writeRequestHeaders(f, id, "/"))
 			}
 			time.Sleep(time.Duration(i) * 100 * time.Microsecond)
 			for id := uint32(1); id < 160; id += 2 {
@@ -54,14 +54,14 @@ func TestResetsOfUnseenStreams(t *testing.T) {
 		}
 	}
 	time.Sleep(100 * time.Millisecond) // the last ones arrive
-	if got := worst.Load(); got > mostUnseen {
-		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got, mostUnseen)
+	if got := worst.Load(); got > maxPendingAcceptResets {
+		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got, maxPendingAcceptResets)
 	}
 	t.Logf("%d tunnels, at most %d unseen", tunnels.Load(), worst.Load())
 }
 
 // countUnseen takes CONNECTs as h2 of Rust does: it reads what has come before it looks at new streams.
-func countUnseen(c net.Conn, tunnels, worst *atomic.Int64) {
+func countPendingAcceptResets(c net.Conn, tunnels, worst *atomic.Int64) {
 	defer func() { _ = c.Close() }() // it is over
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return
@@ -107,7 +107,7 @@ func countUnseen(c net.Conn, tunnels, worst *atomic.Int64) {
 		for old := worst.Load(); resets > old && !worst.CompareAndSwap(old, resets); old = worst.Load() {
 		}
 		for id := range unseen {
-			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: fields(":status", "200")}) != nil {
+			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: encodeHeaders(":status", "200")}) != nil {
 				return
 			}
 		}

@@ -19,35 +19,35 @@ import (
 )
 
 // node is a proxy that runs, the pod behind it and a client's identity.
-type node struct {
-	t      *testing.T
-	config testmesh.Config
-	ca     *testmesh.CA
-	client *testmesh.Identity
-	tls    *tls.Config
-	proxy  proxyproc.Proxy
+type testEnv struct {
+	t         *testing.T
+	config    testmesh.Config
+	ca        *testmesh.CA
+	client    *testmesh.Identity
+	clientTLS *tls.Config
+	proxy     proxyproc.Proxy
 }
 
 // start runs a proxy on addresses of its own, network.2 (pod) and network.3 (proxy). app serves the connections of the pod's port.
 // No policy refuses anything: what is tested comes before policy.
-func start(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn)) *node {
+func startEnv(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn)) *testEnv {
 	t.Helper()
-	return startEdited(t, s, network, app, withoutPolicy)
+	return startEnvWithEdit(t, s, network, app, removeRBACFilters)
 }
 
-func startEdited(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn), edit func(*testmesh.Resources), env ...string) *node {
+func startEnvWithEdit(t *testing.T, s proxyproc.Subject, network string, app func(net.Conn), edit func(*testmesh.Resources), env ...string) *testEnv {
 	t.Helper()
-	return startWith(t, s, network, func(addr string, config *tls.Config) { strictPod(t, addr, config, new(atomic.Int64), app) }, edit, env...)
+	return startEnvWithPod(t, s, network, func(addr string, config *tls.Config) { startStrictPod(t, addr, config, new(atomic.Int64), app) }, edit, env...)
 }
 
 // startWith is for pods of another kind: pod has to listen on an address with an identity.
-func startWith(t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *node {
+func startEnvWithPod(t *testing.T, s proxyproc.Subject, network string, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *testEnv {
 	t.Helper()
-	return startPort(t, s, network, testmesh.HTTP, pod, edit, env...)
+	return startEnvWithPort(t, s, network, testmesh.HTTP, pod, edit, env...)
 }
 
 // startPort is for ports of another protocol.
-func startPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *node {
+func startEnvWithPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.Port, pod func(string, *tls.Config), edit func(*testmesh.Resources), env ...string) *testEnv {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
@@ -59,12 +59,12 @@ func startPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
-	n := &node{t: t, ca: ca, client: client, tls: client.TLS(waypoint.SPIFFE), config: testmesh.Config{
+	n := &testEnv{t: t, ca: ca, client: client, clientTLS: client.TLSConfig(waypoint.SPIFFE), config: testmesh.Config{
 		Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"),
 		Edit: edit, Port: port,
 	}}
-	pod(network+".2:15008", helloworld.TLS(waypoint.SPIFFE))
-	n.proxy, err = s.Start(ctx, proxyproc.Setup{Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM, Client: netip.MustParseAddr(network + ".1"), Env: env})
+	pod(network+".2:15008", helloworld.TLSConfig(waypoint.SPIFFE))
+	n.proxy, err = s.Start(ctx, proxyproc.Setup{Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr(network + ".1"), Env: env})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -77,7 +77,7 @@ func startPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.
 	return n
 }
 
-func withoutPolicy(r *testmesh.Resources) {
+func removeRBACFilters(r *testmesh.Resources) {
 	r.EachObject(func(o map[string]any) {
 		for _, key := range []string{"filters", "http_filters"} {
 			if list, ok := o[key].([]any); ok {
@@ -106,8 +106,8 @@ func socketPair() (near, far *net.TCPConn, err error) {
 }
 
 // dialTLS opens a TCP connection to the HBONE port and shows the client's certificate.
-func (n *node) dialTLS() (*tls.Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: patience}, Config: n.tls}
+func (n *testEnv) dialTLS() (*tls.Conn, error) {
+	d := tls.Dialer{NetDialer: &net.Dialer{Timeout: defaultTimeout}, Config: n.clientTLS}
 	c, err := d.DialContext(n.t.Context(), "tcp", n.config.Address())
 	if err != nil {
 		return nil, err
@@ -116,12 +116,12 @@ func (n *node) dialTLS() (*tls.Conn, error) {
 }
 
 // forward listens on 127.0.0.1 and leads each connection into a tunnel of its own.
-func (n *node) forward() netip.AddrPort {
+func (n *testEnv) startForwarder() netip.AddrPort {
 	n.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	testutil.NoError(n.t, err)
 	n.t.Cleanup(func() { _ = l.Close() })
-	h := n.hboneConn()
+	h := n.dialHBONE()
 	go func() {
 		for {
 			c, err := l.AcceptTCP()
@@ -129,13 +129,13 @@ func (n *node) forward() netip.AddrPort {
 				return // the listener is closed
 			}
 			go func() {
-				t, err := n.tunnel(h)
+				t, err := n.openTunnel(h)
 				if err != nil {
 					n.t.Log("no tunnel:", err)
 					_ = c.Close() // the client sees that it has no connection
 					return
 				}
-				join(c, t.Stream)
+				relay(c, t.Stream)
 			}()
 		}
 	}()
@@ -143,20 +143,20 @@ func (n *node) forward() netip.AddrPort {
 }
 
 // patience is how long anything may take that should come at once.
-const patience = 10 * time.Second
+const defaultTimeout = 10 * time.Second
 
 // waypoint is the binary, compiled once for all tests.
-var waypoint = sync.OnceValues(func() (string, error) {
+var waypointBinary = sync.OnceValues(func() (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
-	return proxyproc.Built(ctx, buildDir)
+	return proxyproc.WaypointBinary(ctx, buildDir)
 })
 
 // buildDir holds the binary until the tests end.
 var buildDir string
 
 func TestMain(m *testing.M) {
-	code, err := run(m)
+	code, err := runTests(m)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		code = 1
@@ -164,7 +164,7 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func run(m *testing.M) (code int, err error) {
+func runTests(m *testing.M) (code int, err error) {
 	if buildDir, err = os.MkdirTemp("", "conformance-"); err != nil {
 		return 1, err
 	}
@@ -172,9 +172,9 @@ func run(m *testing.M) (code int, err error) {
 	return code, os.RemoveAll(buildDir)
 }
 
-func ours(t *testing.T) proxyproc.Subject {
+func waypointSubject(t *testing.T) proxyproc.Subject {
 	t.Helper()
-	binary, err := waypoint()
+	binary, err := waypointBinary()
 	testutil.NoError(t, err)
 	return proxyproc.Waypoint(binary)
 }

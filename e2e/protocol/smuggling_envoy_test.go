@@ -13,34 +13,34 @@ import (
 )
 
 // Envoy's column is what Envoy does, and in no case lets ours more through.
-func TestSmugglingBesideEnvoy(t *testing.T) { http1.testEnvoy(t, "127.11.24") }
+func TestSmugglingComparedWithEnvoy(t *testing.T) { smugglingCases.runAgainstEnvoy(t, "127.11.24") }
 
-func TestTranslationBesideEnvoy(t *testing.T) { http2ToHTTP1.testEnvoy(t, "127.11.49") }
+func TestTranslationComparedWithEnvoy(t *testing.T) { translationCases.runAgainstEnvoy(t, "127.11.49") }
 
-func TestAnswersBesideEnvoy(t *testing.T) {
-	answers.ask(t, istioEnvoy(), "127.11.51", func(c *smuggling) *[]string { return &c.envoy })
+func TestResponseFramingComparedWithEnvoy(t *testing.T) {
+	responseCases.runResponseCases(t, istioEnvoy(), "127.11.51", func(c *wireCase) *[]string { return &c.wantEnvoy })
 }
 
-func (x *table) testEnvoy(t *testing.T, network string) {
+func (x *caseFile) runAgainstEnvoy(t *testing.T, network string) {
 	t.Helper()
-	x.beside(t)
+	x.parallelUnlessUpdating(t)
 	intro, cases := x.read(t)
-	r := &recorder{}
-	n := start(t, istioEnvoy(), network, r.serve)
-	for i, got := range smuggle(t, n, r, cases, x.converse) {
+	r := &recordingApp{}
+	n := startEnv(t, istioEnvoy(), network, r.serve)
+	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		switch {
-		case came(got, c.envoy):
+		case matchesColumn(got, c.wantEnvoy):
 		case *update:
-			c.envoy = got
+			c.wantEnvoy = got
 		default:
-			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.envoy, "\n"))
+			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.wantEnvoy, "\n"))
 		}
-		if ours, theirs := passed(c.ours), passed(c.envoy); ours > theirs {
+		if ours, theirs := countForwarded(c.wantWaypoint), countForwarded(c.wantEnvoy); ours > theirs {
 			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
 		}
 	}
-	for _, problem := range r.ambiguous() {
+	for _, problem := range r.ambiguities() {
 		t.Log("Envoy: ", problem)
 	}
 	if *update {
@@ -50,13 +50,13 @@ func (x *table) testEnvoy(t *testing.T, network string) {
 
 // mayBeLost marks an answer in Envoy's column that does not always arrive: where Envoy closes the connection behind its answer, the
 // end of the tunnel can overtake that.
-const mayBeLost = " (may be lost)"
+const mayBeLostSuffix = " (may be lost)"
 
 // came says whether got is what a column of the file has.
-func came(got, column []string) bool {
+func matchesColumn(got, column []string) bool {
 	for _, want := range column {
-		answer, lost := strings.CutSuffix(want, mayBeLost)
-		if len(got) > 0 && got[0] == answer {
+		response, lost := strings.CutSuffix(want, mayBeLostSuffix)
+		if len(got) > 0 && got[0] == response {
 			got = got[1:]
 		} else if !lost {
 			return false
@@ -73,7 +73,7 @@ func istioEnvoy() proxyproc.Subject {
 		if err != nil {
 			return nil, err
 		}
-		text, err := testmesh.Envoy(r, s.Identity)
+		text, err := testmesh.EnvoyBootstrap(r, s.Identity)
 		if err != nil {
 			return nil, err
 		}
@@ -82,7 +82,7 @@ func istioEnvoy() proxyproc.Subject {
 }
 
 // passed counts the requests that reached the pod.
-func passed(lines []string) (n int) {
+func countForwarded(lines []string) (n int) {
 	for _, l := range lines {
 		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {
 			n++

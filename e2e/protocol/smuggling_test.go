@@ -22,58 +22,58 @@ import (
 var update = flag.Bool("update", false, "rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
 
 // smuggling is one case of a file.
-type smuggling struct {
-	title string
-	prose string // the lines up to "----", as they are
-	sent  []byte
+type wireCase struct {
+	title  string
+	source string // the lines up to "----", as they are
+	sent   []byte
 	// What came of it, one line each: what the pod got, then the answers.
-	ours, envoy []string
+	wantWaypoint, wantEnvoy []string
 }
 
 // table is a file of cases: prose, then sections: "## title", explanation, lines that begin with ">", "----", and lines "ours: …" and
 // "envoy: …".
-type table struct {
-	file string
+type caseFile struct {
+	path string
 	// encode makes the bytes that are sent of the lines with ">"; path is the case's own, "/case-N/".
-	encode func(t *testing.T, prose, path string) []byte
+	encode func(t *testing.T, source, path string) []byte
 	// converse sends them and tells what comes back.
-	converse func(c *net.TCPConn, b []byte) []string
-	least    int // cases
+	roundTrip func(c *net.TCPConn, b []byte) []string
+	minCases  int // cases
 }
 
 // http1 has bytes of HTTP/1.1 ("> " is a line with CRLF, ">> " one without; both with Go escapes; "@" is the case's path).
-var http1 = table{"testdata/smuggling.txt", sentBytes, converse, 60}
+var smugglingCases = caseFile{"testdata/smuggling.txt", encodeHTTP1Case, roundTripHTTP1, 60}
 
-func (x *table) read(t *testing.T) (intro string, cases []*smuggling) {
+func (x *caseFile) read(t *testing.T) (intro string, cases []*wireCase) {
 	t.Helper()
-	raw, err := os.ReadFile(x.file)
+	raw, err := os.ReadFile(x.path)
 	testutil.NoError(t, err)
 	parts := strings.Split(string(raw), "\n## ")
 	for i, part := range parts[1:] {
-		prose, results, _ := strings.Cut(part, "\n----\n")
-		c := &smuggling{prose: prose}
-		c.title, _, _ = strings.Cut(prose, "\n")
-		c.sent = x.encode(t, prose, casePath(i))
+		source, results, _ := strings.Cut(part, "\n----\n")
+		c := &wireCase{source: source}
+		c.title, _, _ = strings.Cut(source, "\n")
+		c.sent = x.encode(t, source, casePath(i))
 		for l := range strings.SplitSeq(results, "\n") {
 			if rest, ok := strings.CutPrefix(l, "ours: "); ok {
-				c.ours = append(c.ours, rest)
+				c.wantWaypoint = append(c.wantWaypoint, rest)
 			} else if rest, ok := strings.CutPrefix(l, "envoy: "); ok {
-				c.envoy = append(c.envoy, rest)
+				c.wantEnvoy = append(c.wantEnvoy, rest)
 			}
 		}
 		cases = append(cases, c)
 	}
-	if len(cases) < x.least {
-		t.Fatalf("%s: only %d cases", x.file, len(cases))
+	if len(cases) < x.minCases {
+		t.Fatalf("%s: only %d cases", x.path, len(cases))
 	}
 	return parts[0], cases
 }
 
 func casePath(i int) string { return fmt.Sprintf("/case-%d/", i) }
 
-func sentBytes(t *testing.T, prose, path string) (b []byte) {
+func encodeHTTP1Case(t *testing.T, source, path string) (b []byte) {
 	t.Helper()
-	for l := range strings.SplitSeq(prose, "\n") {
+	for l := range strings.SplitSeq(source, "\n") {
 		l, ok := strings.CutPrefix(l, ">")
 		if !ok {
 			continue
@@ -89,40 +89,40 @@ func sentBytes(t *testing.T, prose, path string) (b []byte) {
 	return b
 }
 
-func (x *table) write(t *testing.T, intro string, cases []*smuggling) {
+func (x *caseFile) write(t *testing.T, intro string, cases []*wireCase) {
 	t.Helper()
 	var b strings.Builder
 	b.WriteString(intro)
 	for _, c := range cases {
-		fmt.Fprintf(&b, "\n## %s\n----\n", c.prose)
-		for _, l := range c.ours {
+		fmt.Fprintf(&b, "\n## %s\n----\n", c.source)
+		for _, l := range c.wantWaypoint {
 			fmt.Fprintf(&b, "ours: %s\n", l)
 		}
-		for _, l := range c.envoy {
+		for _, l := range c.wantEnvoy {
 			fmt.Fprintf(&b, "envoy: %s\n", l)
 		}
 	}
-	testutil.NoError(t, os.WriteFile(x.file, []byte(b.String()), 0o600))
+	testutil.NoError(t, os.WriteFile(x.path, []byte(b.String()), 0o600))
 }
 
 // Each case is refused, or the pod gets what can be read in one way only.
-func TestSmuggling(t *testing.T) { http1.test(t, "127.11.23") }
+func TestSmuggling(t *testing.T) { smugglingCases.runAgainstWaypoint(t, "127.11.23") }
 
-func (x *table) test(t *testing.T, network string) {
+func (x *caseFile) runAgainstWaypoint(t *testing.T, network string) {
 	t.Helper()
-	x.beside(t)
+	x.parallelUnlessUpdating(t)
 	intro, cases := x.read(t)
-	r := &recorder{}
-	n := start(t, ours(t), network, r.serve)
-	for i, got := range smuggle(t, n, r, cases, x.converse) {
+	r := &recordingApp{}
+	n := startEnv(t, waypointSubject(t), network, r.serve)
+	for i, got := range sendCases(t, n, r, cases, x.roundTrip) {
 		c := cases[i]
 		if *update {
-			c.ours = got
-		} else if strings.Join(got, "\n") != strings.Join(c.ours, "\n") {
-			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.ours, "\n"))
+			c.wantWaypoint = got
+		} else if strings.Join(got, "\n") != strings.Join(c.wantWaypoint, "\n") {
+			t.Errorf("%s:\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.wantWaypoint, "\n"))
 		}
 	}
-	for _, problem := range r.ambiguous() {
+	for _, problem := range r.ambiguities() {
 		t.Error(problem)
 	}
 	if *update {
@@ -131,57 +131,57 @@ func (x *table) test(t *testing.T, network string) {
 }
 
 // beside lets the tables run at the same time: they wait more than they do. With -update they write the same files.
-func (x *table) beside(t *testing.T) {
+func (x *caseFile) parallelUnlessUpdating(t *testing.T) {
 	if !*update {
 		t.Parallel()
 	}
 }
 
 // smuggle sends the cases, many at a time, and tells what came of each.
-func smuggle(t *testing.T, n *node, r *recorder, cases []*smuggling, converse func(*net.TCPConn, []byte) []string) [][]string {
+func sendCases(t *testing.T, n *testEnv, r *recordingApp, cases []*wireCase, roundTrip func(*net.TCPConn, []byte) []string) [][]string {
 	t.Helper()
-	h := n.hboneConn()
-	answers := make([][]string, len(cases))
+	h := n.dialHBONE()
+	responses := make([][]string, len(cases))
 	slots := make(chan struct{}, 40)
 	var all sync.WaitGroup
 	for i, c := range cases {
 		all.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			far, err := n.socket(h)
+			far, err := n.openTunnelSocket(h)
 			if err != nil {
-				answers[i] = []string{"no tunnel: " + err.Error()}
+				responses[i] = []string{"no tunnel: " + err.Error()}
 				return
 			}
 			defer func() { _ = far.Close() }() // ends the tunnel
-			answers[i] = converse(far, c.sent)
+			responses[i] = roundTrip(far, c.sent)
 		})
 	}
 	all.Wait()
 	time.Sleep(50 * time.Millisecond) // the last bodies have been cut off by now
 	out := make([][]string, len(cases))
 	for i := range cases {
-		out[i] = append(r.of(casePath(i)), answers[i]...)
+		out[i] = append(r.summariesFor(casePath(i)), responses[i]...)
 	}
-	for _, stray := range r.strays() {
+	for _, stray := range r.strayRequests() {
 		t.Errorf("the pod got a request of no case: %s", stray)
 	}
 	return out
 }
 
 // quiet is how long nothing comes when a proxy waits for more. On a busy machine an answer may take more than a second.
-const quiet = 3 * time.Second
+const readIdleTimeout = 3 * time.Second
 
 // converse sends everything and returns the answers and whether the connection was closed. The client never closes its side
 // first: Envoy would take that for the end of everything.
-func converse(c *net.TCPConn, b []byte) (lines []string) {
+func roundTripHTTP1(c *net.TCPConn, b []byte) (lines []string) {
 	if _, err := c.Write(b); err != nil {
 		return []string{"write: " + err.Error()}
 	}
 	r := bufio.NewReader(c)
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(quiet)) // fails on a closed socket only, and Read then tells
-		_, err := r.Peek(1)                          // ReadResponse does not tell an end before an answer from one within
+		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout)) // fails on a closed socket only, and Read then tells
+		_, err := r.Peek(1)                                    // ReadResponse does not tell an end before an answer from one within
 		var resp *http.Response
 		if err == nil {
 			resp, err = http.ReadResponse(r, nil)
@@ -209,37 +209,37 @@ func converse(c *net.TCPConn, b []byte) (lines []string) {
 }
 
 // recorder is the pod's application: it keeps the exact bytes that it gets and answers each request with 200.
-type recorder struct {
+type recordingApp struct {
 	mu       sync.Mutex
-	received []received
+	requests []receivedRequest
 }
 
-type received struct {
-	raw  []byte // head and body as they were on the wire
-	text string // for the file
-	path string
+type receivedRequest struct {
+	raw     []byte // head and body as they were on the wire
+	summary string // for the file
+	path    string
 	// cut: the connection ended within the body, so the pod does not take it for a request. Whether a proxy has sent a head on when
 	// it finds that the body is bad depends on who is faster, so these are not in the file.
-	cut bool
+	truncated bool
 }
 
-func (r *recorder) serve(c net.Conn) {
+func (r *recordingApp) serve(c net.Conn) {
 	defer func() { _ = c.Close() }()
-	wire := &tap{r: c}
+	wire := &recordingReader{r: c}
 	in := bufio.NewReader(wire)
 	for {
 		from := wire.consumed(in)
 		req, err := http.ReadRequest(in)
 		if err != nil {
-			if left := wire.b[from:]; len(left) > 0 {
+			if left := wire.recorded[from:]; len(left) > 0 {
 				line, _, _ := strings.Cut(string(left), "\r\n")
-				r.add(received{raw: left, text: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
+				r.add(receivedRequest{raw: left, summary: fmt.Sprintf("%s, not a request: %v", line, err), path: line})
 				_, _ = io.WriteString(c, "HTTP/1.1 400 Bad Request\r\ncontent-length: 0\r\nconnection: close\r\n\r\n") // else it is sent again
 			}
 			return
 		}
 		body, err := io.ReadAll(req.Body)
-		raw := wire.b[from:wire.consumed(in)]
+		raw := wire.recorded[from:wire.consumed(in)]
 		text := fmt.Sprintf("%s %s for %s, body %q", req.Method, req.RequestURI, req.Host, body)
 		cut := err != nil
 		for _, name := range []string{"Expect", "Upgrade", "Te", "Trailer", "X-Seen"} {
@@ -247,7 +247,7 @@ func (r *recorder) serve(c net.Conn) {
 				text += fmt.Sprintf(", %s %q", strings.ToLower(name), strings.Join(v, "|"))
 			}
 		}
-		r.add(received{raw: raw, text: text, path: req.RequestURI, cut: cut})
+		r.add(receivedRequest{raw: raw, summary: text, path: req.RequestURI, truncated: cut})
 		if cut {
 			return
 		}
@@ -257,85 +257,85 @@ func (r *recorder) serve(c net.Conn) {
 	}
 }
 
-func (r *recorder) add(x received) {
+func (r *recordingApp) add(x receivedRequest) {
 	r.mu.Lock()
-	r.received = append(r.received, x)
+	r.requests = append(r.requests, x)
 	r.mu.Unlock()
 }
 
-var anyCase = regexp.MustCompile(`/case-[0-9]+/`)
+var casePathPattern = regexp.MustCompile(`/case-[0-9]+/`)
 
 // of lists what came of one case, by the path in it.
-func (r *recorder) of(path string) (lines []string) {
+func (r *recordingApp) summariesFor(path string) (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, x := range r.received {
-		if strings.Contains(x.path, path) && !x.cut {
-			lines = append(lines, strings.ReplaceAll(x.text, path, "@"))
+	for _, x := range r.requests {
+		if strings.Contains(x.path, path) && !x.truncated {
+			lines = append(lines, strings.ReplaceAll(x.summary, path, "@"))
 		}
 	}
 	return lines
 }
 
-func (r *recorder) strays() (lines []string) {
+func (r *recordingApp) strayRequests() (lines []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, x := range r.received {
-		if !anyCase.MatchString(x.path) {
-			lines = append(lines, x.text)
+	for _, x := range r.requests {
+		if !casePathPattern.MatchString(x.path) {
+			lines = append(lines, x.summary)
 		}
 	}
 	return lines
 }
 
 // tap keeps what is read through it.
-type tap struct {
-	r io.Reader
-	b []byte
+type recordingReader struct {
+	r        io.Reader
+	recorded []byte
 }
 
-func (t *tap) Read(p []byte) (int, error) {
+func (t *recordingReader) Read(p []byte) (int, error) {
 	n, err := t.r.Read(p)
-	t.b = append(t.b, p[:n]...)
+	t.recorded = append(t.recorded, p[:n]...)
 	return n, err
 }
 
 // consumed is how much has been taken out of in.
-func (t *tap) consumed(in *bufio.Reader) int { return len(t.b) - in.Buffered() }
+func (t *recordingReader) consumed(in *bufio.Reader) int { return len(t.recorded) - in.Buffered() }
 
 // ambiguous tells which of the messages that the pod got another server might read in another way. net/http has read them in
 // one; the bytes have to be so plain that there is no other.
-func (r *recorder) ambiguous() (problems []string) {
+func (r *recordingApp) ambiguities() (problems []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, x := range r.received {
-		if why := doubt(x.raw); why != "" {
-			problems = append(problems, fmt.Sprintf("%s: the pod got %q", why, x.raw))
+	for _, x := range r.requests {
+		if reason := findAmbiguity(x.raw); reason != "" {
+			problems = append(problems, fmt.Sprintf("%s: the pod got %q", reason, x.raw))
 		}
 	}
 	return problems
 }
 
 var (
-	requestLine = regexp.MustCompile(`^[A-Z]+ [!-~]+ HTTP/1\.1$`)
-	fieldLine   = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+: ?[!-~\\x80-\\xff]?[\\t -~\\x80-\\xff]*$")
-	decimal     = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
-	chunkLine   = regexp.MustCompile(`^[0-9a-fA-F]{1,8}$`)
+	requestLinePattern = regexp.MustCompile(`^[A-Z]+ [!-~]+ HTTP/1\.1$`)
+	headerLinePattern  = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+: ?[!-~\\x80-\\xff]?[\\t -~\\x80-\\xff]*$")
+	decimalPattern     = regexp.MustCompile(`^(0|[1-9][0-9]{0,17})$`)
+	chunkSizePattern   = regexp.MustCompile(`^[0-9a-fA-F]{1,8}$`)
 )
 
 // doubt returns what of RFC 9112 a request breaks, "" for nothing, by the strictest reading.
-func doubt(raw []byte) string {
+func findAmbiguity(raw []byte) string {
 	head, body, ok := strings.Cut(string(raw), "\r\n\r\n")
 	if !ok {
 		return "a head without an end"
 	}
 	lines := strings.Split(head, "\r\n")
-	if !requestLine.MatchString(lines[0]) {
+	if !requestLinePattern.MatchString(lines[0]) {
 		return "the request line"
 	}
 	values := map[string][]string{}
 	for _, l := range lines[1:] {
-		if !fieldLine.MatchString(l) {
+		if !headerLinePattern.MatchString(l) {
 			return "the field line " + strconv.Quote(l)
 		}
 		name, value, _ := strings.Cut(l, ":")
@@ -352,9 +352,9 @@ func doubt(raw []byte) string {
 		if coding[0] != "chunked" {
 			return "a transfer coding other than chunked"
 		}
-		return doubtChunks(body)
+		return findChunkAmbiguity(body)
 	case len(length) == 1:
-		if !decimal.MatchString(length[0]) {
+		if !decimalPattern.MatchString(length[0]) {
 			return "the content length"
 		}
 		if n, err := strconv.Atoi(length[0]); err != nil || len(body) > n {
@@ -367,13 +367,13 @@ func doubt(raw []byte) string {
 }
 
 // doubtChunks allows a body that ends too early: the connection was closed then, and a server must not take it for whole.
-func doubtChunks(body string) string {
+func findChunkAmbiguity(body string) string {
 	for body != "" {
 		line, rest, ok := strings.Cut(body, "\r\n")
 		if !ok {
 			return ""
 		}
-		if !chunkLine.MatchString(line) {
+		if !chunkSizePattern.MatchString(line) {
 			return "the chunk size " + strconv.Quote(line)
 		}
 		n, err := strconv.ParseInt(line, 16, 64)

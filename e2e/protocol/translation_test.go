@@ -22,12 +22,12 @@ import (
 // http2ToHTTP1 has requests of HTTP/2 on their way to a pod that speaks HTTP/1.1. "> name: value" is a field, ">> " data, both with Go
 // escapes; fields behind data are trailers. ":method" GET, ":scheme" http, ":authority" a and ":path" @ are there, in this order,
 // unless the case has them itself; "> -:path" leaves one out. The last frame ends the stream, unless a line "> ..." stands behind it.
-var http2ToHTTP1 = table{"testdata/translation.txt", sentFrames, converse2, 40}
+var translationCases = caseFile{"testdata/translation.txt", encodeHTTP2Case, roundTripHTTP2, 40}
 
 // What HTTP/2 can say and HTTP/1.1 cannot, or says otherwise, is refused, or reaches the pod in one way only.
-func TestTranslation(t *testing.T) { http2ToHTTP1.test(t, "127.11.48") }
+func TestHTTP2ToHTTP1Translation(t *testing.T) { translationCases.runAgainstWaypoint(t, "127.11.48") }
 
-func sentFrames(t *testing.T, prose, path string) []byte {
+func encodeHTTP2Case(t *testing.T, source, path string) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	b.WriteString(http2.ClientPreface)
@@ -35,11 +35,11 @@ func sentFrames(t *testing.T, prose, path string) []byte {
 	f.AllowIllegalWrites = true
 	testutil.NoError(t, f.WriteSettings())
 
-	usual := []string{":method", "GET", ":scheme", "http", ":authority", "a", ":path", path}
-	var heads [][]string // the head, then trailers
+	defaults := []string{":method", "GET", ":scheme", "http", ":authority", "a", ":path", path}
+	var blocks [][]string // the head, then trailers
 	var data []string
 	open := false
-	for l := range strings.SplitSeq(prose, "\n") {
+	for l := range strings.SplitSeq(source, "\n") {
 		l, ok := strings.CutPrefix(l, ">")
 		if !ok {
 			continue
@@ -56,39 +56,39 @@ func sentFrames(t *testing.T, prose, path string) []byte {
 			open = true
 			continue
 		}
-		if len(heads) == 0 || len(heads) == 1 && len(data) > 0 {
-			heads = append(heads, nil)
+		if len(blocks) == 0 || len(blocks) == 1 && len(data) > 0 {
+			blocks = append(blocks, nil)
 		}
-		name, left := strings.CutPrefix(s, "-")
+		name, omitted := strings.CutPrefix(s, "-")
 		value := ""
-		if at := strings.Index(s[1:], ": "); !left && at >= 0 {
+		if at := strings.Index(s[1:], ": "); !omitted && at >= 0 {
 			name, value = s[:at+1], s[at+3:]
 		}
-		for i := 0; len(heads) == 1 && i < len(usual); i += 2 {
-			if usual[i] == name {
-				usual = append(usual[:i:i], usual[i+2:]...)
+		for i := 0; len(blocks) == 1 && i < len(defaults); i += 2 {
+			if defaults[i] == name {
+				defaults = append(defaults[:i:i], defaults[i+2:]...)
 			}
 		}
-		if !left {
-			heads[len(heads)-1] = append(heads[len(heads)-1], name, value)
+		if !omitted {
+			blocks[len(blocks)-1] = append(blocks[len(blocks)-1], name, value)
 		}
 	}
-	if len(heads) == 0 {
-		heads = [][]string{nil}
+	if len(blocks) == 0 {
+		blocks = [][]string{nil}
 	}
-	heads[0] = append(usual, heads[0]...)
-	for i, head := range heads {
-		last := i == len(heads)-1 && (i == 1 || len(data) == 0)
-		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: fields(head...)}))
+	blocks[0] = append(defaults, blocks[0]...)
+	for i, block := range blocks {
+		last := i == len(blocks)-1 && (i == 1 || len(data) == 0)
+		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: encodeHeaders(block...)}))
 		for k := 0; i == 0 && k < len(data); k++ {
-			testutil.NoError(t, f.WriteData(1, k == len(data)-1 && len(heads) == 1 && !open, []byte(data[k])))
+			testutil.NoError(t, f.WriteData(1, k == len(data)-1 && len(blocks) == 1 && !open, []byte(data[k])))
 		}
 	}
 	return b.Bytes()
 }
 
 // converse2 sends everything and returns the answer's status, or how the proxy refused.
-func converse2(c *net.TCPConn, b []byte) (lines []string) {
+func roundTripHTTP2(c *net.TCPConn, b []byte) (lines []string) {
 	if _, err := c.Write(b); err != nil {
 		return []string{"write: " + err.Error()}
 	}
@@ -100,7 +100,7 @@ func converse2(c *net.TCPConn, b []byte) (lines []string) {
 		}
 	})
 	for {
-		_ = c.SetReadDeadline(time.Now().Add(quiet)) // fails on a closed socket only, and Read then tells
+		_ = c.SetReadDeadline(time.Now().Add(readIdleTimeout)) // fails on a closed socket only, and Read then tells
 		frame, err := f.ReadFrame()
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):

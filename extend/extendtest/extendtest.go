@@ -36,11 +36,11 @@ import (
 // Client is who sends the requests of [Handler], unless the context of a request says something else: see [From].
 const Client = "spiffe://cluster.local/ns/default/sa/client"
 
-type identity struct{}
+type clientIdentityKey struct{}
 
 // From returns a context whose request comes from a client with that identity.
 func From(ctx context.Context, client string) context.Context {
-	return context.WithValue(ctx, identity{}, client)
+	return context.WithValue(ctx, clientIdentityKey{}, client)
 }
 
 // Handler returns a handler that sends its requests through the extension, configured by JSON, to an endpoint. It ends with the test. A configuration that the
@@ -59,77 +59,77 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{chain: &compiled.Chain{HTTP: &compiled.HTTP{
+	w := &testWaypoint{chain: &compiled.Chain{HTTP: &compiled.HTTPManager{
 		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
-	}}, server: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
+	}}, endpointServer: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
-	const many = 1 << 30
-	clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"endpoint": {
-		Name: "endpoint", Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: "endpoint", Display: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
+	const unlimited = 1 << 30
+	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"endpoint": {
+		Name: "endpoint", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
+		Endpoints: []*compiled.Endpoint{{Key: "endpoint", DisplayName: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
 	}}})
-	w.env = &exchange.Env{Clusters: clusters, Logger: slog.New(slog.DiscardHandler), Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	w.env = &exchange.Env{Clusters: clusters, Logger: slog.New(slog.DiscardHandler), LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	t.Cleanup(func() {
 		clusters.Close()
-		_ = w.server.Close()
-		w.serving.Wait()
+		_ = w.endpointServer.Close()
+		w.goroutines.Wait()
 	})
 	return w
 }
 
 // world is a waypoint with one chain and one endpoint.
-type world struct {
-	chain   *compiled.Chain
-	env     *exchange.Env
-	server  *http.Server
-	serving sync.WaitGroup
+type testWaypoint struct {
+	chain          *compiled.Chain
+	env            *exchange.Env
+	endpointServer *http.Server
+	goroutines     sync.WaitGroup
 }
 
 // Now implements [exchange.Chains].
-func (w *world) Now() *compiled.Chain { return w.chain }
+func (w *testWaypoint) ForNewRequest() *compiled.Chain { return w.chain }
 
 // Current implements [exchange.Chains].
-func (w *world) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
+func (w *testWaypoint) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
 
 // DialContext connects to the endpoint.
-func (w *world) DialContext(context.Context, string, string) (net.Conn, error) {
-	ours, theirs := net.Pipe()
-	l := &single{conn: make(chan net.Conn, 1), ended: make(chan struct{})}
-	l.conn <- theirs
-	w.serving.Go(func() { _ = w.server.Serve(l) }) // ends with the server
-	return ours, nil
+func (w *testWaypoint) DialContext(context.Context, string, string) (net.Conn, error) {
+	proxySide, endpointSide := net.Pipe()
+	l := &singleConnListener{conn: make(chan net.Conn, 1), closed: make(chan struct{})}
+	l.conn <- endpointSide
+	w.goroutines.Go(func() { _ = w.endpointServer.Serve(l) }) // ends with the server
+	return proxySide, nil
 }
 
 // single is a listener that has one connection.
-type single struct {
-	conn  chan net.Conn
-	ended chan struct{}
-	once  sync.Once
+type singleConnListener struct {
+	conn      chan net.Conn
+	closed    chan struct{}
+	closeOnce sync.Once
 }
 
-func (l *single) Accept() (net.Conn, error) {
+func (l *singleConnListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-l.conn:
 		return c, nil
-	case <-l.ended:
+	case <-l.closed:
 		return nil, net.ErrClosed
 	}
 }
-func (l *single) Close() error   { l.once.Do(func() { close(l.ended) }); return nil }
-func (l *single) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *singleConnListener) Close() error   { l.closeOnce.Do(func() { close(l.closed) }); return nil }
+func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // ServeHTTP sends a request through the waypoint, on a connection of its own.
-func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+func (w *testWaypoint) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	info := &filter.Conn{Local: netip.MustParseAddrPort("10.96.0.1:80"), Remote: netip.MustParseAddrPort("10.0.0.9:1234")}
-	from, _ := r.Context().Value(identity{}).(string)
+	from, _ := r.Context().Value(clientIdentityKey{}).(string)
 	if from == "" {
 		from = Client
 	}
 	info.State.Set(filter.PeerPrincipalKey, from, filter.NotShared)
 	client, server := net.Pipe()
-	w.serving.Go(func() {
-		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, Chain: w})
+	w.goroutines.Go(func() {
+		_ = w.env.ServeConn(&exchange.Connection{Conn: hbone.FromNetConn(server), Info: info, Chains: w})
 	}) // its end is the client's
 	tr := &http.Transport{DisableCompression: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return client, nil }}
 	defer tr.CloseIdleConnections()

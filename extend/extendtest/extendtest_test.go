@@ -16,7 +16,7 @@ import (
 )
 
 // echo is the endpoint: it answers with what it got.
-var echo = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+var echoEndpoint = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	w.Header().Set("X-Endpoint", "yes")
 	w.WriteHeader(http.StatusCreated)
@@ -24,88 +24,88 @@ var echo = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 })
 
 // middlewares are such as people have. wrap makes a filter of one.
-func wrap(m func(http.Handler) http.Handler) extend.Extension {
+func extensionFromMiddleware(m func(http.Handler) http.Handler) extend.Extension {
 	return extend.Middleware("test", func(struct{}) func(http.Handler) http.Handler { return m })
 }
 
-func around(f func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
-	return wrap(func(next http.Handler) http.Handler {
+func extensionFromFunc(f func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
+	return extensionFromMiddleware(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { f(next, w, r) })
 	})
 }
 
 // upper writes in capital letters, as a middleware does that wraps the ResponseWriter.
-type upper struct{ http.ResponseWriter }
+type uppercaseWriter struct{ http.ResponseWriter }
 
-func (u upper) Write(p []byte) (int, error) {
+func (u uppercaseWriter) Write(p []byte) (int, error) {
 	return u.ResponseWriter.Write([]byte(strings.ToUpper(string(p))))
 }
 
 // A request POST /a?b with the body "hello", and what the client gets.
-func TestWhatMiddlewaresDo(t *testing.T) {
+func TestMiddlewareBehaviors(t *testing.T) {
 	for name, c := range map[string]struct {
 		e      extend.Extension
 		status int
-		answer string // its body, or a part of it
+		body   string // its body, or a part of it
 		header string // "Name: value" that it has
 	}{
-		"nothing": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, r) }), 201, `POST shop.test /a?b x=[] body="hello"`, "X-Endpoint: yes"},
-		"changes the request": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"nothing": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(w, r) }), 201, `POST shop.test /a?b x=[] body="hello"`, "X-Endpoint: yes"},
+		"changes the request": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			r.Header.Add("X-Test", "1")
 			r.Header.Add("X-Test", "2")
 			r.Method, r.Host, r.URL.Path = "PUT", "other.test", "/c d"
 			next.ServeHTTP(w, r)
 		}), 201, `PUT other.test /c%20d?b x=["1" "2"] body="hello"`, ""},
-		"writes into the map of headers": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"writes into the map of headers": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			r.Header["x-test"] = []string{"small"} //nolint:staticcheck // people do
 			next.ServeHTTP(w, r)
 		}), 201, `x=["small"]`, ""},
-		"refuses a body while it passes": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			r.Body = picky{r.Body, w}
+		"refuses a body while it passes": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			r.Body = rejectingBody{r.Body, w}
 			next.ServeHTTP(w, r)
 		}), 422, "not this one", ""},
-		"http.StripPrefix": {wrap(func(next http.Handler) http.Handler { return http.StripPrefix("/a", next) }), 201, "POST shop.test /?b", ""},
-		"answers": {around(func(_ http.Handler, w http.ResponseWriter, r *http.Request) {
+		"http.StripPrefix": {extensionFromMiddleware(func(next http.Handler) http.Handler { return http.StripPrefix("/a", next) }), 201, "POST shop.test /?b", ""},
+		"answers": {extensionFromFunc(func(_ http.Handler, w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("X-Why", "because")
 			http.Error(w, "no "+r.FormValue("b"), http.StatusTeapot)
 		}), 418, "no \n", "X-Why: because"},
-		"adds to the answer": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"adds to the answer": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Strict-Transport-Security", "max-age=1")
 			next.ServeHTTP(w, r)
 		}), 201, "POST", "Strict-Transport-Security: max-age=1"},
-		"reads the body, and puts it back": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"reads the body, and puts it back": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			all, _ := io.ReadAll(r.Body)
 			r.Header.Set("X-Test", string(all))
 			r.Body = io.NopCloser(strings.NewReader(string(all) + "!"))
 			r.ContentLength++
 			next.ServeHTTP(w, r)
 		}), 201, `x=["hello"] body="hello!"`, ""},
-		"http.MaxBytesHandler":      {wrap(func(next http.Handler) http.Handler { return http.MaxBytesHandler(next, 3) }), 413, "Payload Too Large", ""},
-		"changes the answer's body": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(upper{w}, r) }), 201, `POST SHOP.TEST /A?B`, "X-Endpoint: yes"},
-		"compresses": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"http.MaxBytesHandler":      {extensionFromMiddleware(func(next http.Handler) http.Handler { return http.MaxBytesHandler(next, 3) }), 413, "Payload Too Large", ""},
+		"changes the answer's body": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(uppercaseWriter{w}, r) }), 201, `POST SHOP.TEST /A?B`, "X-Endpoint: yes"},
+		"compresses": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			z := gzip.NewWriter(w)
 			defer func() { _ = z.Close() }()
 			w.Header().Set("Content-Encoding", "gzip")
-			next.ServeHTTP(packed{w, z}, r)
+			next.ServeHTTP(compressingWriter{w, z}, r)
 		}), 201, "\x1f\x8b", "Content-Encoding: gzip"},
-		"panics": {around(func(http.Handler, http.ResponseWriter, *http.Request) { panic("oh") }), 500, "", ""},
-		"panics at the answer": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
-			next.ServeHTTP(&status{ResponseWriter: w}, r)
+		"panics": {extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic("oh") }), 500, "", ""},
+		"panics at the answer": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			next.ServeHTTP(&panickingWriter{ResponseWriter: w}, r)
 		}), 500, "", ""},
-		"knows the client": {around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		"knows the client": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 			q := extend.Of(r)
 			r.Header.Set("X-Test", q.Client().Identity+" "+q.Client().Address+" "+q.Route())
 			next.ServeHTTP(w, r)
 		}), 201, `x=["` + extendtest.Client + ` 10.0.0.9 test"]`, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h := extendtest.Handler(t, c.e, "", echo)
+			h := extendtest.Handler(t, c.e, "", echoEndpoint)
 			for range 2 {
 				w := httptest.NewRecorder()
 				r := httptest.NewRequest(http.MethodPost, "http://shop.test/a?b", strings.NewReader("hello"))
 				h.ServeHTTP(w, r)
-				if w.Code != c.status || !strings.Contains(w.Body.String(), c.answer) {
-					t.Errorf("%d %q, want %d %q", w.Code, w.Body, c.status, c.answer)
+				if w.Code != c.status || !strings.Contains(w.Body.String(), c.body) {
+					t.Errorf("%d %q, want %d %q", w.Code, w.Body, c.status, c.body)
 				}
 				if n, v, _ := strings.Cut(c.header, ": "); w.Header().Get(n) != v {
 					t.Errorf("%s is %q", n, w.Header().Get(n))
@@ -116,64 +116,64 @@ func TestWhatMiddlewaresDo(t *testing.T) {
 }
 
 // A middleware that counts sees each request once.
-func TestOncePerRequest(t *testing.T) {
+func TestMiddlewareRunsOncePerRequest(t *testing.T) {
 	var seen atomic.Int32
-	h := extendtest.Handler(t, around(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
 		seen.Add(1)
 		next.ServeHTTP(w, r)
-	}), "", echo)
-	if status, _ := get(h); status != http.StatusCreated || seen.Load() != 1 {
+	}), "", echoEndpoint)
+	if status, _ := sendGet(h); status != http.StatusCreated || seen.Load() != 1 {
 		t.Errorf("%d, seen %d times", status, seen.Load())
 	}
 }
 
-type packed struct {
+type compressingWriter struct {
 	http.ResponseWriter
-	z io.Writer
+	compressor io.Writer
 }
 
-func (p packed) WriteHeader(status int) {
+func (p compressingWriter) WriteHeader(status int) {
 	p.Header().Del("Content-Length")
 	p.ResponseWriter.WriteHeader(status)
 }
-func (p packed) Write(b []byte) (int, error) { return p.z.Write(b) }
+func (p compressingWriter) Write(b []byte) (int, error) { return p.compressor.Write(b) }
 
 // picky answers by itself when it is read.
-type picky struct {
+type rejectingBody struct {
 	io.ReadCloser
 	w http.ResponseWriter
 }
 
-func (p picky) Read([]byte) (int, error) {
+func (p rejectingBody) Read([]byte) (int, error) {
 	http.Error(p.w, "not this one", http.StatusUnprocessableEntity)
 	return 0, errors.New("refused")
 }
 
 // status panics when it gets one.
-type status struct{ http.ResponseWriter }
+type panickingWriter struct{ http.ResponseWriter }
 
-func (*status) WriteHeader(int) { panic("oh") }
+func (*panickingWriter) WriteHeader(int) { panic("oh") }
 
-type limits struct {
+type tenantConfig struct {
 	Header string
 	Least  int
 }
 
-func (l limits) Validate() error {
+func (l tenantConfig) Validate() error {
 	if l.Least < 0 {
 		return errors.New("least: must not be negative")
 	}
 	return nil
 }
 
-var tenant = extend.Filter("tenant", func(c limits) extend.Hooks {
+var tenantFilter = extend.Filter("tenant", func(c tenantConfig) extend.Hooks {
 	return extend.Hooks{
 		Request: func(r *extend.Request) *extend.Reply {
-			who := r.Header(c.Header)
-			if len(who) <= c.Least {
+			tenantName := r.Header(c.Header)
+			if len(tenantName) <= c.Least {
 				return &extend.Reply{Status: 400, Body: "which tenant?", Why: "no tenant", Header: http.Header{"X-Why": {"a"}}}
 			}
-			r.SetPath("/" + who + r.Path())
+			r.SetPath("/" + tenantName + r.Path())
 			r.SetHeader("X-Test", "yes")
 			r.SetHeader("Transfer-Encoding", "none") // left out
 			return nil
@@ -185,25 +185,25 @@ var tenant = extend.Filter("tenant", func(c limits) extend.Hooks {
 	}
 })
 
-func TestHooks(t *testing.T) {
-	h := extendtest.Handler(t, tenant, `{"header": "X-Tenant"}`, echo)
-	for who, want := range map[string]string{"": `202 400 "which tenant?"`, "a": `202 201 "GET shop.test /a/x x=[\"yes\"] body=\"\" <nil>"`} {
+func TestHooksModifyRequestAndResponse(t *testing.T) {
+	h := extendtest.Handler(t, tenantFilter, `{"header": "X-Tenant"}`, echoEndpoint)
+	for tenantName, want := range map[string]string{"": `202 400 "which tenant?"`, "a": `202 201 "GET shop.test /a/x x=[\"yes\"] body=\"\" <nil>"`} {
 		w := httptest.NewRecorder()
 		r := httptest.NewRequest(http.MethodGet, "http://shop.test/x", nil)
-		r.Header.Set("X-Tenant", who)
+		r.Header.Set("X-Tenant", tenantName)
 		h.ServeHTTP(w, r)
 		if got := fmt.Sprintf("%d %s %q", w.Code, w.Header().Get("X-Was"), w.Body); got != want {
-			t.Errorf("%q: %s, want %s", who, got, want)
+			t.Errorf("%q: %s, want %s", tenantName, got, want)
 		}
 	}
 }
 
-func TestConfigurations(t *testing.T) {
-	for config, why := range map[string]string{
+func TestInvalidPluginConfigIsRejected(t *testing.T) {
+	for config, wantErr := range map[string]string{
 		`{"heeder":"x"}`: `"heeder"`, `{"least":-1}`: "negative", `{"least":"a"}`: "least", `{} {}`: "unexpected data after", `{`: "unexpected EOF",
 	} {
-		if _, err := tenant.New([]byte(config)); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%s: %v, want a word about %s", config, err, why)
+		if _, err := tenantFilter.New([]byte(config)); err == nil || !strings.Contains(err.Error(), wantErr) {
+			t.Errorf("%s: %v, want a word about %s", config, err, wantErr)
 		}
 	}
 }

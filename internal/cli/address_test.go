@@ -8,13 +8,13 @@ import (
 )
 
 // Every command takes an address in each of these forms.
-func TestAddresses(t *testing.T) {
+func TestParseAddresses(t *testing.T) {
 	for text, want := range map[string]string{
 		"127.0.0.1:15000": "127.0.0.1:15000", "localhost:1": "localhost:1", ":15000": "127.0.0.1:15000", "15000": "127.0.0.1:15000", "http://localhost:2/": "localhost:2",
 		"HTTP://localhost:2": "localhost:2", "[::1]:3": "[::1]:3", "::1": "[::1]:9", "[::1]": "[::1]:9", "waypoint.shop": "waypoint.shop:9", "10.0.0.1": "10.0.0.1:9", " a:1 ": "a:1",
 		"": "", "a:b": "", "a:70000": "", "a b": "", "http://": "", "user@host:1": "", "a/b:1": "",
 	} {
-		if got, err := hostPort(text, 9); got != want || (err == nil) != (want != "") {
+		if got, err := parseHostPort(text, 9); got != want || (err == nil) != (want != "") {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
@@ -22,19 +22,19 @@ func TestAddresses(t *testing.T) {
 		"localhost:15000": "http://localhost:15000", "http://localhost:15000/": "http://localhost:15000", "15000": "http://127.0.0.1:15000",
 		"http://localhost:8001/api/v1/pods/waypoint:15000/proxy/": "http://localhost:8001/api/v1/pods/waypoint:15000/proxy", "https://admin.example": "https://admin.example",
 	} {
-		if got, err := baseURL(text, 15000); got != want || err != nil {
+		if got, err := parseBaseURL(text, 15000); got != want || err != nil {
 			t.Errorf("%q: %q, %v; want %q", text, got, err, want)
 		}
 	}
 	for text, want := range map[string]string{":8080": ":8080", "8080": "127.0.0.1:8080", "[::]:80": "[::]:80", "::1": "[::1]:8080"} {
-		if got, err := listenAddress(text, 8080); got != want || err != nil {
+		if got, err := parseListenAddress(text, 8080); got != want || err != nil {
 			t.Errorf("to listen at %q: %q, %v; want %q", text, got, err, want)
 		}
 	}
 }
 
 // Wrong use ends with 2, and says where to look.
-func TestWrongUse(t *testing.T) {
+func TestUsageErrorsExitWithCode2(t *testing.T) {
 	for line, want := range map[string]string{
 		"nonsense":                     `unknown command "nonsense"`,
 		"--nope":                       `Run "waypoint --help" for usage`,
@@ -55,28 +55,28 @@ func TestWrongUse(t *testing.T) {
 		"authz check --nope":           "unknown flag: --nope",
 	} {
 		var out bytes.Buffer
-		root := command()
+		root := newRootCommand()
 		root.SetArgs(strings.Fields(line))
 		root.SetOut(&out)
 		root.SetErr(&out)
-		if code := run(context.Background(), root); code != 2 || !strings.Contains(out.String(), want) {
+		if code := execute(context.Background(), root); code != 2 || !strings.Contains(out.String(), want) {
 			t.Errorf("waypoint %s: exit code %d, want 2, and %q in\n%s", line, code, want, &out)
 		}
 	}
 }
 
 func TestVersionFlag(t *testing.T) {
-	said := func(arg string) string {
+	outputOf := func(arg string) string {
 		var out bytes.Buffer
-		root := command()
+		root := newRootCommand()
 		root.SetArgs([]string{arg})
 		root.SetOut(&out)
-		if code := run(context.Background(), root); code != 0 {
+		if code := execute(context.Background(), root); code != 0 {
 			t.Errorf("%s: exit code %d", arg, code)
 		}
 		return out.String()
 	}
-	if flag, command := said("--version"), said("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
+	if flag, command := outputOf("--version"), outputOf("version"); flag != command || !strings.HasPrefix(flag, "gowaypoint "+version) {
 		t.Errorf("%q and %q", flag, command)
 	}
 }

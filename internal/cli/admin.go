@@ -10,9 +10,9 @@ import (
 )
 
 // adminSources is what the admin pages show of a server.
-func adminSources(s *waypoint.Server, reports []bootstrap.Report, level *slog.LevelVar, quit func()) admin.Sources {
+func adminSources(s *waypoint.Server, reports []bootstrap.SettingReport, level *slog.LevelVar, quit func()) admin.Sources {
 	return admin.Sources{
-		Proxy: s, Settings: reports, Version: version, Revision: revision(), Level: level,
+		Proxy: s, IgnoredSettings: reports, Version: version, Revision: buildRevision(), LogLevel: level,
 		Quit: func() { quit(); os.Exit(0) }, // no drain: that is what the page is for
 	}
 }
@@ -27,7 +27,7 @@ func adminOptions(b *bootstrap.Bootstrap, log *slog.Logger) admin.Options {
 		prometheus = loopback
 	}
 	return admin.Options{
-		AdminAddr: address(loopback, b.Ports.Admin), StatusAddr: address(any, b.Ports.Status), HealthAddr: address(any, b.Ports.Health),
-		PrometheusAddr: address(prometheus, b.Ports.Prometheus), Logger: log,
+		AdminAddr: joinHostPort(loopback, b.Ports.Admin), StatusAddr: joinHostPort(any, b.Ports.Status), HealthAddr: joinHostPort(any, b.Ports.Health),
+		PrometheusAddr: joinHostPort(prometheus, b.Ports.Prometheus), Logger: log,
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-func TestRequest(t *testing.T) {
+func TestRequestCommand(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		switch r.URL.Path {
@@ -36,51 +36,51 @@ func TestRequest(t *testing.T) {
 		{"GET", "broken", "", "", "received unsuccessful status code 500"},
 	} {
 		var out bytes.Buffer
-		err := request(context.Background(), &out, s.URL, c.method, c.path, c.body)
+		err := sendAdminRequest(context.Background(), &out, s.URL, c.method, c.path, c.body)
 		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s %s: %q, %v", c.method, c.path, out.String(), err)
 		}
 	}
-	cmd := command()
+	cmd := newRootCommand()
 	cmd.SetArgs([]string{"request", "GET", "/", "--debug-port", "22"})
 	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "invalid --debug-port 22") {
 		t.Errorf("port 22: %v", err)
 	}
 }
 
-func TestWait(t *testing.T) {
-	var asked atomic.Int64
+func TestWaitUntilReady(t *testing.T) {
+	var requests atomic.Int64
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if asked.Add(1) < 3 {
+		if requests.Add(1) < 3 {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}))
 	defer s.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	if err := wait(ctx, s.Client(), s.URL, time.Millisecond); err != nil {
+	if err := waitUntilReady(ctx, s.Client(), s.URL, time.Millisecond); err != nil {
 		t.Error(err)
 	}
-	short, over := context.WithCancel(t.Context())
-	defer over()
-	asked.Store(0)
+	short, expire := context.WithCancel(t.Context())
+	defer expire()
+	requests.Store(0)
 	never := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if asked.Add(1) == 3 { // the time is up while an answer is waited for
-			over()
+		if requests.Add(1) == 3 { // the time is up while an answer is waited for
+			expire()
 			<-r.Context().Done()
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}))
 	defer never.Close()
-	if err := wait(short, never.Client(), never.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
+	if err := waitUntilReady(short, never.Client(), never.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("never ready: %v", err)
 	}
 }
 
-func TestVersion(t *testing.T) {
+func TestVersionCommand(t *testing.T) {
 	for args, want := range map[string]string{"version": "compatible with Istio ", "version -s": version, "version -o json": `"version":"` + version} {
 		var out bytes.Buffer
-		cmd := command()
+		cmd := newRootCommand()
 		cmd.SetOut(&out)
 		cmd.SetArgs(strings.Fields(args))
 		if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), want) {
@@ -89,24 +89,24 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestLogLevel(t *testing.T) {
+func TestParseLogLevel(t *testing.T) {
 	for in, want := range map[string]slog.Level{
 		"": slog.LevelInfo, "default:info": slog.LevelInfo, "all:debug": slog.LevelDebug, "ads:debug,default:warn": slog.LevelWarn,
 		"error": slog.LevelError, "ads:debug": slog.LevelInfo, "default:none": slog.LevelError + 100,
 	} {
-		if got, wrong := logLevel(in); got != want || wrong != nil {
-			t.Errorf("%q: %v, want %v; wrong: %q", in, got, want, wrong)
+		if got, invalid := parseLogLevel(in); got != want || invalid != nil {
+			t.Errorf("%q: %v, want %v; wrong: %q", in, got, want, invalid)
 		}
 	}
-	if got, wrong := logLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn || !slices.Equal(wrong, []string{"default:verbose", "ads:trace"}) {
-		t.Errorf("levels that do not exist: %v, %q", got, wrong)
+	if got, invalid := parseLogLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn || !slices.Equal(invalid, []string{"default:verbose", "ads:trace"}) {
+		t.Errorf("levels that do not exist: %v, %q", got, invalid)
 	}
 }
 
-func TestRevisionOfAnInstalledModule(t *testing.T) {
+func TestModuleRevision(t *testing.T) {
 	for version, want := range map[string]string{
 		"v0.0.0-20261221184826-4771802abcde": "4771802abcde", "v0.2.1-0.20261221184826-4771802abcde": "4771802abcde",
-		"v0.2.0": "v0.2.0", "v0.3.0-rc.1": "v0.3.0-rc.1", "(devel)": unknown, "": unknown,
+		"v0.2.0": "v0.2.0", "v0.3.0-rc.1": "v0.3.0-rc.1", "(devel)": unknownRevision, "": unknownRevision,
 	} {
 		if got := moduleRevision(version); got != want {
 			t.Errorf("%q: %s, want %s", version, got, want)
@@ -116,7 +116,7 @@ func TestRevisionOfAnInstalledModule(t *testing.T) {
 
 func TestProxyHelp(t *testing.T) {
 	var out bytes.Buffer
-	cmd := command()
+	cmd := newRootCommand()
 	cmd.SetOut(&out)
 	cmd.SetArgs([]string{"proxy", "waypoint", "--help"})
 	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "--log_output_level") {
@@ -125,31 +125,31 @@ func TestProxyHelp(t *testing.T) {
 }
 
 // A role that is not ours, and a pod whose labels do not name a Gateway, end the process before anything is served.
-func TestProxyRefusesToStart(t *testing.T) {
-	for why, args := range map[string][]string{
+func TestProxyRejectsInvalidBootstrap(t *testing.T) {
+	for wantErr, args := range map[string][]string{
 		`role "sidecar"`: {"sidecar", "--domain", "default.svc.cluster.local"},
 		"gateway":        {"waypoint", "--domain", "default.svc.cluster.local"},
 	} {
-		if err := proxy(context.Background(), args, nil); err == nil || !strings.Contains(err.Error(), why) {
+		if err := runProxy(context.Background(), args, nil); err == nil || !strings.Contains(err.Error(), wantErr) {
 			t.Errorf("%v: %v", args, err)
 		}
 	}
 }
 
 // What the bootstrap reads and nobody acts on is said, and what is at its default is not.
-func TestSettingsLeftOut(t *testing.T) {
+func TestIgnoredSettingsAreReported(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
-	if got := leftOut(b); len(got) != 0 {
+	if got := ignoredSettings(b); len(got) != 0 {
 		t.Errorf("nothing is set: %v", got)
 	}
 	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
-	if got := leftOut(b); len(got) != 2 {
+	if got := ignoredSettings(b); len(got) != 2 {
 		t.Errorf("two settings: %v", got)
 	}
 }
 
 // An istiod that allows fewer pings than Istio's own is asked as often as the pod's environment says.
-func TestKeepalive(t *testing.T) {
+func TestXDSKeepaliveFromBootstrap(t *testing.T) {
 	b := &bootstrap.Bootstrap{}
 	b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout = 5*time.Minute, 20*time.Second
 	if c := xdsConfig(b); c.Keepalive != 5*time.Minute || c.KeepaliveTimeout != 20*time.Second {

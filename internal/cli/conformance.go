@@ -19,15 +19,15 @@ import (
 // conformanceFlags are where the configuration, the waypoint and its clients' identities come from.
 type conformanceFlags struct {
 	conformance.Options
-	namespace, output         string
-	files                     []string
-	cluster                   clusterFlags
-	waypoint, from            string
-	caCert, caKey             string
-	istioNamespace, trustName string
-	istiod, admin             string
-	perSecond                 float64
-	dryRun                    bool
+	namespace, output                string
+	files                            []string
+	cluster                          clusterFlags
+	waypointAddr, sourceIP           string
+	caCert, caKey                    string
+	istioNamespace, waypointIdentity string
+	istiodAddr, adminAddr            string
+	requestsPerSecond                float64
+	dryRun                           bool
 }
 
 func conformanceCommand() *cobra.Command {
@@ -44,7 +44,7 @@ By default, the command sends no request that could reach an application. Use
 --path to permit specific paths, --probe to permit any request to specific
 Services, or --send-all to permit everything. On a non-HTTP port, the test opens
 a connection and sends an empty line. Every HTTP request has the header
-` + conformance.Marker + `.
+` + conformance.MarkerHeader + `.
 
 The command uses kubectl to read the configuration, connect to the waypoint and
 obtain client certificates. You need permission to create tokens for the clients'
@@ -70,29 +70,29 @@ test could not be completed.`,
 		"the waypoint)")
 	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
 		"(repeatable)")
-	p.StringSliceVar(&f.Probes, "probe", nil, "Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
-	p.BoolVar(&f.Everything, "send-all", false, "permit any request; those that the policies allow will reach your "+
+	p.StringSliceVar(&f.ProbeServices, "probe", nil, "Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
+	p.BoolVar(&f.SendAll, "send-all", false, "permit any request; those that the policies allow will reach your "+
 		"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
 	p.IntVar(&f.Limit, "limit", conformance.DefaultLimit, "maximum number of requests per Service")
-	p.Float64Var(&f.perSecond, "rate", conformance.DefaultPerSecond, "requests per second")
-	p.StringVar(&f.Only, "only", "", "send only the request with this ID")
+	p.Float64Var(&f.requestsPerSecond, "rate", conformance.DefaultPerSecond, "requests per second")
+	p.StringVar(&f.OnlyID, "only", "", "send only the request with this ID")
 	p.StringVarP(&f.output, "output", "o", "text", "output format: text, json or junit")
 	p.StringArrayVarP(&f.files, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
 		"configuration (repeatable)")
-	p.StringVar(&f.waypoint, "waypoint", "", "host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
-	p.StringVar(&f.admin, "admin", "", "host:port of the waypoint's admin port, used to check which policy decided "+
+	p.StringVar(&f.waypointAddr, "waypoint", "", "host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
+	p.StringVar(&f.adminAddr, "admin", "", "host:port of the waypoint's admin port, used to check which policy decided "+
 		"(default: use kubectl port-forward)")
-	p.StringVar(&f.from, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
+	p.StringVar(&f.sourceIP, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
 	p.StringVar(&f.caCert, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
 	p.StringVar(&f.caKey, "ca-key", "", "PEM file with the private key for --ca-cert")
 	f.cluster.register(c)
 	complete.Values(c, "output", "text", "json", "junit")
-	p.StringVar(&f.istiod, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
+	p.StringVar(&f.istiodAddr, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
 		"use kubectl port-forward)")
 	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
 	c.AddCommand(matrixCommand())
-	p.StringVar(&f.trustName, "waypoint-identity", "", "SPIFFE identity to expect from the waypoint (default: that "+
+	p.StringVar(&f.waypointIdentity, "waypoint-identity", "", "SPIFFE identity to expect from the waypoint (default: that "+
 		"of the Gateway's pods; with --waypoint, any mesh identity)")
 	return c
 }
@@ -105,86 +105,86 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 		return usageError{errors.New("--ca-cert and --ca-key must be used together")}
 	}
 	for _, a := range []struct {
-		flag     string
-		address  *string
-		standard uint16
-	}{{"--waypoint", &f.waypoint, 15008}, {"--admin", &f.admin, adminPort}, {"--istiod", &f.istiod, 15012}} {
+		flag        string
+		address     *string
+		defaultPort uint16
+	}{{"--waypoint", &f.waypointAddr, 15008}, {"--admin", &f.adminAddr, adminPort}, {"--istiod", &f.istiodAddr, 15012}} {
 		var err error
 		if *a.address == "" {
 			continue
 		}
-		if *a.address, err = hostPort(*a.address, a.standard); err != nil {
+		if *a.address, err = parseHostPort(*a.address, a.defaultPort); err != nil {
 			return usageError{fmt.Errorf("%s: %w", a.flag, err)}
 		}
 	}
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel()
-	cluster := &conformance.Cluster{Kubectl: f.cluster.command(), IstioNamespace: f.istioNamespace}
+	cluster := &conformance.Cluster{Kubectl: f.cluster.kubectlCommand(), IstioNamespace: f.istioNamespace}
 	defer cluster.Close()
-	plan, err := f.plan(ctx, cmd, cluster)
+	plan, err := f.buildPlan(ctx, cmd, cluster)
 	if err != nil {
 		return usageError{err}
 	}
 	out := cmd.OutOrStdout()
 	if f.dryRun || len(plan.Requests) == 0 {
 		if f.output == "json" {
-			err = indented(cmd, plan)
+			err = printJSON(cmd, plan)
 		} else {
-			err = plan.Show(out)
+			err = plan.WriteTable(out)
 		}
 		if err == nil && !f.dryRun {
 			return usageError{errors.New("no requests are permitted: use --path, --probe or --send-all to permit some")}
 		}
 		return err
 	}
-	client, err := f.client(ctx, cluster)
+	client, err := f.newClient(ctx, cluster)
 	if err != nil {
 		return usageError{err}
 	}
 	defer client.Close()
-	var decisions *conformance.Decisions
-	if f.admin != "" {
-		if decisions, err = conformance.Follow(ctx, f.admin); err != nil {
+	var decisions *conformance.DecisionLog
+	if f.adminAddr != "" {
+		if decisions, err = conformance.WatchDecisions(ctx, f.adminAddr); err != nil {
 			return usageError{err}
 		}
 	}
-	results, err := conformance.Run(ctx, plan, client, f.perSecond)
+	results, err := conformance.Run(ctx, plan, client, f.requestsPerSecond)
 	if err != nil {
 		return usageError{err}
 	}
-	decisions.Compare(results)
+	decisions.UpdateResults(results)
 	switch f.output {
 	case "json":
-		err = indented(cmd, struct {
+		err = printJSON(cmd, struct {
 			*conformance.Plan
 			Requests []conformance.Result `json:"requests"`
 		}{plan, results})
 	case "junit":
-		err = conformance.JUnit(out, plan, results)
+		err = conformance.WriteJUnit(out, plan, results)
 	default:
-		err = conformance.Text(out, plan, results)
+		err = conformance.WriteText(out, plan, results)
 	}
 	switch {
 	case err != nil:
 		return err
-	case conformance.Count(results, conformance.Differs) > 0:
+	case conformance.CountOutcome(results, conformance.Differs) > 0:
 		return exitCode(1)
-	case conformance.Count(results, conformance.Agrees) == 0, conformance.Count(results, conformance.NoVerdict) > 0:
+	case conformance.CountOutcome(results, conformance.Agrees) == 0, conformance.CountOutcome(results, conformance.Failed) > 0:
 		return exitCode(2)
 	}
 	return nil
 }
 
-func indented(cmd *cobra.Command, v any) error {
+func printJSON(cmd *cobra.Command, v any) error {
 	e := json.NewEncoder(cmd.OutOrStdout())
 	e.SetIndent("", "  ")
 	return e.Encode(v)
 }
 
 // plan reads the configuration and says what to ask.
-func (f *conformanceFlags) plan(ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster) (*conformance.Plan, error) {
+func (f *conformanceFlags) buildPlan(ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster) (*conformance.Plan, error) {
 	var err error
-	if f.From, err = netip.ParseAddr(f.from); err != nil {
+	if f.SourceIP, err = netip.ParseAddr(f.sourceIP); err != nil {
 		return nil, fmt.Errorf("--from: %w", err)
 	}
 	var set *manifest.Set
@@ -208,44 +208,44 @@ func (f *conformanceFlags) plan(ctx context.Context, cmd *cobra.Command, cluster
 		set, err = manifest.Read(sources, manifest.Options{Namespace: f.namespace})
 	}
 	if err == nil && f.caCert == "" && len(f.files) == 0 {
-		f.Accounts, err = cluster.Accounts(ctx, f.namespace)
+		f.ServiceAccounts, err = cluster.ServiceAccounts(ctx, f.namespace)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return conformance.Make(set, f.Options)
+	return conformance.NewPlan(set, f.Options)
 }
 
 // client finds the way to the waypoint, and who makes the certificates.
-func (f *conformanceFlags) client(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
-	c := &conformance.Client{Waypoint: f.waypoint, Identity: f.trustName}
+func (f *conformanceFlags) newClient(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
+	c := &conformance.Client{Waypoint: f.waypointAddr, Identity: f.waypointIdentity}
 	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
 	var err error
 	if c.Waypoint == "" {
 		if c.Identity == "" { // so that it is this waypoint that answers
-			if c.Identity, err = cluster.Identity(ctx, f.namespace, gateway); err != nil {
+			if c.Identity, err = cluster.WaypointIdentity(ctx, f.namespace, gateway); err != nil {
 				return nil, err
 			}
 		}
 		if c.Waypoint, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
 			return nil, err
 		}
-		if f.admin, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
+		if f.adminAddr, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
 			return nil, err
 		}
 	}
 	if f.caCert != "" {
-		c.Issuer, err = conformance.LoadFiles(f.caCert, f.caKey)
+		c.Issuer, err = conformance.LoadFileIssuer(f.caCert, f.caKey)
 		return c, err
 	}
-	istiod := &conformance.Istiod{
+	istiod := &conformance.IstiodIssuer{
 		ServerName: "istiod." + f.istioNamespace + ".svc",
-		Token:      func(namespace, account string) (string, error) { return cluster.Token(ctx, namespace, account) },
+		Token:      func(namespace, account string) (string, error) { return cluster.CreateToken(ctx, namespace, account) },
 	}
-	if istiod.Roots, err = cluster.Roots(ctx, f.namespace); err != nil {
+	if istiod.Roots, err = cluster.RootCerts(ctx, f.namespace); err != nil {
 		return nil, err
 	}
-	c.Issuer, istiod.Address = istiod, f.istiod
+	c.Issuer, istiod.Address = istiod, f.istiodAddr
 	if istiod.Address == "" {
 		istiod.Address, err = cluster.Forward(ctx, f.istioNamespace, "service/istiod", 15012)
 	}

@@ -16,7 +16,7 @@ var update = flag.Bool("update", false, "rewrite what the examples of the docume
 
 // Every example of the documents is run, and so are the fixtures of testdata/authz, which have the same form: prose, files,
 // and commands with what they print.
-func TestConsole(t *testing.T) {
+func TestConsoleExamples(t *testing.T) {
 	fixtures, err := filepath.Glob("testdata/authz/*.txt")
 	if err != nil || len(fixtures) == 0 {
 		t.Fatal("no fixtures", err)
@@ -32,12 +32,12 @@ func TestConsole(t *testing.T) {
 	for _, file := range slices.Concat(fixtures, pages, []string{"testdata/preflight.txt", "../../README.md"}) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			consoletest.Run(t, file, "waypoint", func(args []string, stdin io.Reader, stdout, stderr io.Writer) int {
-				root := command()
+				root := newRootCommand()
 				root.SetArgs(args)
 				root.SetIn(stdin)
 				root.SetOut(stdout)
 				root.SetErr(stderr)
-				return run(context.Background(), root)
+				return execute(context.Background(), root)
 			}, *update)
 		})
 	}

@@ -35,7 +35,7 @@ kubectl, and permission to list pods and to create pods/portforward.`,
 				return err
 			}
 			defer func() { _ = listener.Close() }()
-			return f.follow(c, args, func(ctx context.Context, set *replicas.Set) error {
+			return f.withReplicas(c, args, func(ctx context.Context, set *replicas.Set) error {
 				server := &http.Server{Handler: admin.Dashboard(set), ReadHeaderTimeout: 10 * time.Second}
 				defer context.AfterFunc(ctx, func() { _ = server.Close() })()
 				fmt.Fprintf(c.OutOrStdout(), "Waypoint %s: %s\nDashboard: http://%s/\nPress Ctrl+C to stop.\n",
@@ -58,12 +58,12 @@ const dashboardPort = 15080
 // authentication, so other addresses are rejected.
 func listenLoopback(text string) (net.Listener, error) {
 	if text == "" {
-		if listener, err := net.Listen("tcp", address("127.0.0.1", dashboardPort)); err == nil {
+		if listener, err := net.Listen("tcp", joinHostPort("127.0.0.1", dashboardPort)); err == nil {
 			return listener, nil
 		}
 		text = "127.0.0.1:0"
 	}
-	hostAndPort, err := hostPort(text, dashboardPort)
+	hostAndPort, err := parseHostPort(text, dashboardPort)
 	if err != nil {
 		return nil, usageError{fmt.Errorf("--listen: %w", err)}
 	}

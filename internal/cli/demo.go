@@ -12,14 +12,14 @@ import (
 )
 
 // addresses reads those that the user has named.
-func addresses(o *demo.Options) (err error) {
+func normalizeDemoAddresses(o *demo.Options) (err error) {
 	if o.Listen != "" {
-		if o.Listen, err = listenAddress(o.Listen, 8080); err != nil {
+		if o.Listen, err = parseListenAddress(o.Listen, 8080); err != nil {
 			return fmt.Errorf("--listen: %w", err)
 		}
 	}
 	for name, address := range o.Backends {
-		if o.Backends[name], err = hostPort(address, 0); err != nil {
+		if o.Backends[name], err = parseHostPort(address, 0); err != nil {
 			return fmt.Errorf("--backend %s: %w", name, err)
 		}
 	}
@@ -29,7 +29,7 @@ func addresses(o *demo.Options) (err error) {
 func demoCommand(extensions []extend.Extension) *cobra.Command {
 	o := demo.Options{Extensions: extensions, Version: version, Admin: adminSources}
 	var once bool
-	var begin string
+	var initDir string
 	c := &cobra.Command{
 		Use:   "demo [FILE|DIR...]",
 		Short: "Run a waypoint and a small mesh locally, without a cluster",
@@ -53,17 +53,17 @@ the complete mesh.`,
 					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory: %w", path, err)}
 				}
 			}
-			if o.Traffic && (once || begin != "") {
+			if o.Traffic && (once || initDir != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
-			if err := addresses(&o); err != nil {
+			if err := normalizeDemoAddresses(&o); err != nil {
 				return usageError{err}
 			}
-			if begin != "" {
-				if err := demo.Init(begin); err != nil {
+			if initDir != "" {
+				if err := demo.Init(initDir); err != nil {
 					return err
 				}
-				fmt.Fprintf(o.Out, "wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", begin)
+				fmt.Fprintf(o.Out, "wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", initDir)
 				return nil
 			}
 			if !once {
@@ -78,7 +78,7 @@ the complete mesh.`,
 	}
 	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil, "manifest file or directory with policies, routes, plugins, "+
 		"Services, workloads or a Gateway (repeatable)")
-	c.Flags().StringVar(&begin, "init", "", "write the built-in manifests to this directory and exit")
+	c.Flags().StringVar(&initDir, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
 		"as cart=localhost:3000")
 	c.Flags().BoolVar(&o.Traffic, "traffic", false, "run a small shop with generated requests, some denials and a failing Service")

@@ -28,21 +28,21 @@ func TestDemoOnce(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	policiesOfTheDemo(t, log)
+	checkSuggestedPolicies(t, log)
 }
 
 // policiesOfTheDemo makes policies of the demo's own access log, and asks them about it: they refuse what the demo's refused, and nothing that was allowed.
-func policiesOfTheDemo(t *testing.T, log string) {
+func checkSuggestedPolicies(t *testing.T, log string) {
 	t.Helper()
 	seen := filepath.Join(filepath.Dir(log), "seen.yaml")
 	run := func(want int, args ...string) string {
 		t.Helper()
 		var out, problems bytes.Buffer
-		root := command()
+		root := newRootCommand()
 		root.SetArgs(append([]string{"authz"}, args...))
 		root.SetOut(&out)
 		root.SetErr(&problems)
-		if code := run(context.Background(), root); code != want {
+		if code := execute(context.Background(), root); code != want {
 			t.Fatalf("%v: exit code %d, want %d\n%s%s", args, code, want, &out, &problems)
 		}
 		return out.String()
@@ -69,24 +69,24 @@ func policiesOfTheDemo(t *testing.T, log string) {
 }
 
 // output may be written and read at the same time.
-type output struct {
-	mu sync.Mutex
-	b  bytes.Buffer
+type syncBuffer struct {
+	mu  sync.Mutex
+	buf bytes.Buffer
 }
 
-func (o *output) Write(p []byte) (int, error) {
+func (o *syncBuffer) Write(p []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.b.Write(p)
+	return o.buf.Write(p)
 }
 
-func (o *output) String() string {
+func (o *syncBuffer) String() string {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.b.String()
+	return o.buf.String()
 }
 
-func (o *output) await(t *testing.T, text string) {
+func (o *syncBuffer) waitFor(t *testing.T, text string) {
 	t.Helper()
 	for end := time.Now().Add(15 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		if strings.Contains(o.String(), text) {
@@ -109,18 +109,18 @@ func TestDemoReload(t *testing.T) {
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	out := &output{}
-	ended := make(chan error, 1)
+	out := &syncBuffer{}
+	done := make(chan error, 1)
 	go func() {
-		ended <- demo.Run(ctx, demo.Options{Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources})
+		done <- demo.Run(ctx, demo.Options{Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources})
 	}()
 	defer func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	}()
-	out.await(t, "  listen   ")
+	out.waitFor(t, "  listen   ")
 	_, after, _ := strings.Cut(out.String(), "  listen   ")
 	url := strings.Fields(after)[0] + "/hello"
 	post := func() int {
@@ -136,7 +136,7 @@ func TestDemoReload(t *testing.T) {
 	if got := post(); got != 403 {
 		t.Errorf("POST: %d, want 403", got)
 	}
-	out.await(t, `allow-get rule 0: header :method: expected "GET", got "POST"`)
+	out.waitFor(t, `allow-get rule 0: header :method: expected "GET", got "POST"`)
 
 	policy := filepath.Join(dir, "policy.yaml")
 	b, err := os.ReadFile(policy)
@@ -151,36 +151,36 @@ func TestDemoReload(t *testing.T) {
 		}
 	}
 	write(strings.Replace(string(b), "methods:", "method:", 1))
-	out.await(t, "document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; did you mean methods?")
+	out.waitFor(t, "document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; did you mean methods?")
 	if got := post(); got != 403 {
 		t.Errorf("POST under a broken file: %d, want 403 as before", got)
 	}
 	write(strings.Replace(string(b), `["GET"]`, `["GET", "POST"]`, 1))
-	out.await(t, "applied manifests: 3 services, 1 policies")
+	out.waitFor(t, "applied manifests: 3 services, 1 policies")
 	if got := post(); got != 200 {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
 	}
 
 	// What only the waypoint finds out is taken back as a whole.
 	route := filepath.Join(dir, "route.yaml")
-	broken := strings.Replace(aRoute, "VALUE", "'/('", 1)
+	broken := strings.Replace(testRouteYAML, "VALUE", "'/('", 1)
 	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.await(t, "the waypoint rejected the configuration:")
+	out.waitFor(t, "the waypoint rejected the configuration:")
 	if got := post(); got != 200 {
 		t.Errorf("POST after a refused configuration: %d, want 200 as before", got)
 	}
-	if err := os.WriteFile(route, []byte(strings.Replace(aRoute, "VALUE", "/nothing", 1)), 0o600); err != nil {
+	if err := os.WriteFile(route, []byte(strings.Replace(testRouteYAML, "VALUE", "/nothing", 1)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.await(t, "1 policies, 1 routes")
+	out.waitFor(t, "1 policies, 1 routes")
 	if got := post(); got != 404 {
 		t.Errorf("POST without a route: %d, want 404", got)
 	}
 }
 
-const aRoute = `
+const testRouteYAML = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: r}

@@ -34,7 +34,7 @@ func (f *clusterFlags) register(c *cobra.Command) {
 }
 
 // command returns the kubectl command with the arguments that select the cluster.
-func (f *clusterFlags) command() kubectl.Command {
+func (f *clusterFlags) kubectlCommand() kubectl.Command {
 	k := slices.Clone(f.kubectl)
 	if len(k) == 0 {
 		k = slices.Clone(kubectl.Default)

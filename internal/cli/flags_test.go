@@ -30,17 +30,17 @@ func allCommands(c *cobra.Command) []*cobra.Command {
 func runCommand(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	var out bytes.Buffer
-	root := command()
+	root := newRootCommand()
 	root.SetArgs(args)
 	root.SetOut(&out)
 	root.SetErr(&out)
-	code := run(t.Context(), root)
+	code := execute(t.Context(), root)
 	return out.String(), code
 }
 
 func TestFilenameFlag(t *testing.T) {
 	var found []string
-	for _, c := range allCommands(command()) {
+	for _, c := range allCommands(newRootCommand()) {
 		f := c.Flags().ShorthandLookup("f")
 		if f == nil {
 			if c.Flags().Lookup("filename") != nil {
@@ -78,7 +78,7 @@ func TestPreflightReadsOneFile(t *testing.T) {
 }
 
 // Every command that runs kubectl passes --context and --kubeconfig on to it.
-func TestClusterFlags(t *testing.T) {
+func TestClusterFlagsReachKubectl(t *testing.T) {
 	if runtime.GOOS == "windows" && os.Getenv("CI") != "true" {
 		t.Skip("the fake kubectl is a shell script, which Windows cannot run")
 	}
@@ -90,7 +90,7 @@ func TestClusterFlags(t *testing.T) {
 		"apply": "--service-account a --image a/b", "canary": "0% --service-account a",
 		"status": "gw", "delete": "gw", "conformance": "", "top": "", "tap": "", "dashboard": "",
 	}
-	for _, c := range allCommands(command()) {
+	for _, c := range allCommands(newRootCommand()) {
 		args, known := required[c.Name()]
 		if !known && c.Flags().Lookup("kubectl") == nil {
 			continue
@@ -104,7 +104,7 @@ func TestClusterFlags(t *testing.T) {
 }
 
 func TestCommandsAreGrouped(t *testing.T) {
-	for _, c := range allCommands(command()) {
+	for _, c := range allCommands(newRootCommand()) {
 		if c.HasParent() && len(c.Parent().Commands()) > 1 && !c.Parent().ContainsGroup(c.GroupID) && c.Name() != "version" {
 			t.Errorf("%s is not in a group", c.CommandPath())
 		}
@@ -116,7 +116,7 @@ func TestFlagValuesAreCompleted(t *testing.T) {
 	choices := regexp.MustCompile(`: (\w+(?:, \w+)* or \w+|json) *$`)
 	remarks := regexp.MustCompile(` \([^)]*\)`)
 	checked := 0
-	for _, c := range allCommands(command()) {
+	for _, c := range allCommands(newRootCommand()) {
 		c.Flags().VisitAll(func(f *pflag.Flag) {
 			m := choices.FindStringSubmatch(remarks.ReplaceAllString(f.Usage, ""))
 			if m == nil {
@@ -168,7 +168,7 @@ This page contains the ` + "`--help`" + ` text of every command. To set up shell
 // TestCLIReference checks that docs/reference/cli.md matches the help texts.
 func TestCLIReference(t *testing.T) {
 	var index, sections strings.Builder
-	for _, c := range allCommands(command())[1:] {
+	for _, c := range allCommands(newRootCommand())[1:] {
 		name := c.CommandPath()
 		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
 		help, code := runCommand(t, append(strings.Fields(name)[1:], "--help")...)

@@ -10,7 +10,7 @@ import (
 
 // processLog returns the logger of the process and the files behind it. No line is waited for: a log agent that hangs must not stop the
 // proxy. What is lost is counted, and said when lines get through again.
-func processLog(out io.Writer, asJSON bool, level *slog.LevelVar) (*slog.Logger, *accesslog.Files) {
+func newProcessLogger(out io.Writer, asJSON bool, level *slog.LevelVar) (*slog.Logger, *accesslog.Files) {
 	var log *slog.Logger
 	files := accesslog.NewFiles(accesslog.FileOptions{Stdout: out})
 	files.OnLost(func(path string, lines uint64) {
@@ -30,14 +30,14 @@ func newLogger(w io.Writer, asJSON bool, level *slog.LevelVar) *slog.Logger {
 }
 
 // levels are those of Istio's --log_output_level.
-var levels = map[string]slog.Level{
+var logLevels = map[string]slog.Level{
 	"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError, "fatal": slog.LevelError,
 	"none": slog.LevelError + 100,
 }
 
 // logLevel reads --log_output_level: "scope:level,…", of which the default scope's counts ("default" or "all", or a level alone). wrong are the
 // items that name no level.
-func logLevel(s string) (level slog.Level, wrong []string) {
+func parseLogLevel(s string) (level slog.Level, invalid []string) {
 	level = slog.LevelInfo // Istio's default
 	for item := range strings.SplitSeq(s, ",") {
 		item = strings.TrimSpace(item)
@@ -45,12 +45,12 @@ func logLevel(s string) (level slog.Level, wrong []string) {
 		if !ok {
 			scope, name = "default", item
 		}
-		switch known, ok := levels[strings.ToLower(name)]; {
+		switch known, ok := logLevels[strings.ToLower(name)]; {
 		case !ok && item != "":
-			wrong = append(wrong, item)
+			invalid = append(invalid, item)
 		case ok && (scope == "default" || scope == "all"):
 			level = known
 		}
 	}
-	return level, wrong
+	return level, invalid
 }

@@ -10,13 +10,13 @@ import (
 )
 
 // The log's reader hangs: nothing that logs waits for it. When it reads again, the log says how much is missing.
-func TestNobodyReadsTheLog(t *testing.T) {
+func TestLoggingDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _, _ = reader.Close(), writer.Close() }()
-	log, files := processLog(writer, false, new(slog.LevelVar))
+	log, files := newProcessLogger(writer, false, new(slog.LevelVar))
 
 	written := make(chan struct{})
 	go func() {
@@ -53,12 +53,12 @@ func TestNobodyReadsTheLog(t *testing.T) {
 }
 
 // The process ends although nobody reads its log.
-func TestEndWithoutReader(t *testing.T) {
+func TestLogCloseDoesNotBlockOnStalledReader(t *testing.T) {
 	reader, writer, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	log, files := processLog(writer, false, new(slog.LevelVar))
+	log, files := newProcessLogger(writer, false, new(slog.LevelVar))
 	for range 10_000 {
 		log.Info(strings.Repeat("x", 1000))
 	}

@@ -13,7 +13,7 @@ import (
 )
 
 // Kubernetes gives a running pod more memory, then less, and the waypoint hears of both. A smaller GOMEMLIMIT still holds.
-func TestResizedPod(t *testing.T) {
+func TestMemoryLimitFollowsPodResize(t *testing.T) {
 	before := debug.SetMemoryLimit(-1)
 	defer debug.SetMemoryLimit(before)
 	for _, c := range []struct {
@@ -23,14 +23,14 @@ func TestResizedPod(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var container atomic.Uint64 // 0: no limit any more
 			container.Store(1000 << 20)
-			m := &containerMemory{ask: func() (uint64, error) {
+			m := &containerMemory{readLimit: func() (uint64, error) {
 				if n := container.Load(); n > 0 {
 					return n, nil
 				}
 				return 0, errors.New("no limit")
 			}, log: slog.New(slog.DiscardHandler)}
 			debug.SetMemoryLimit(c.environment)
-			m.limit()
+			m.setInitialLimit()
 			ctx, stop := context.WithCancel(t.Context())
 			var got []int64
 			go m.watch(ctx, func(limit int64) { got = append(got, limit) })

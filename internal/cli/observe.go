@@ -27,8 +27,8 @@ pods/portforward. Otherwise, the command reads the single admin port at --admin.
 
 // observeFlags select the waypoint that top, tap and dashboard show.
 type observeFlags struct {
-	namespace, admin string
-	cluster          clusterFlags
+	namespace, adminAddr string
+	cluster              clusterFlags
 }
 
 func (f *observeFlags) register(c *cobra.Command) {
@@ -38,7 +38,7 @@ func (f *observeFlags) register(c *cobra.Command) {
 
 func (f *observeFlags) registerWithAdmin(c *cobra.Command) {
 	f.register(c)
-	c.Flags().StringVar(&f.admin, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
+	c.Flags().StringVar(&f.adminAddr, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
 }
 
 // adminURL returns the base URL of the admin port to read, or "" if the command
@@ -51,7 +51,7 @@ func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error)
 		}
 		return "", nil
 	}
-	base, err := baseURL(f.admin, adminPort)
+	base, err := parseBaseURL(f.adminAddr, adminPort)
 	if err != nil {
 		return "", usageError{fmt.Errorf("--admin: %w", err)}
 	}
@@ -59,7 +59,7 @@ func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error)
 }
 
 // follow connects to the waypoint's replicas, calls use, and disconnects.
-func (f *observeFlags) follow(c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error) error {
+func (f *observeFlags) withReplicas(c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error) error {
 	// A closed terminal or pipe would otherwise kill this process before it has
 	// stopped its kubectl processes.
 	ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP)
@@ -68,7 +68,7 @@ func (f *observeFlags) follow(c *cobra.Command, args []string, use func(context.
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
 
-	set, err := replicas.Follow(ctx, f.cluster.command(), f.namespace, strings.Join(args, ""))
+	set, err := replicas.Follow(ctx, f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
 	if err == nil {
 		defer set.Close()
 		err = use(ctx, set)
@@ -80,13 +80,13 @@ func (f *observeFlags) follow(c *cobra.Command, args []string, use func(context.
 }
 
 // unreachableAdmin returns the error for an admin port that does not respond.
-func unreachableAdmin(err error) error {
+func adminUnreachableError(err error) error {
 	return fmt.Errorf("cannot reach the waypoint's admin port (use -n NAMESPACE for a waypoint in a cluster, or set "+
 		"the address with --admin): %w", err)
 }
 
 // printable replaces the characters of text that could control a terminal.
-func printable(text string) string {
+func sanitizeForTerminal(text string) string {
 	return strings.Map(func(c rune) rune {
 		if unicode.IsPrint(c) {
 			return c

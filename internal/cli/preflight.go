@@ -38,7 +38,7 @@ anything differs), 2 if the input cannot be read.`,
 			if files = append(files, args...); len(files) > 1 {
 				return usageError{fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files))}
 			}
-			r, err := checkDump(cmd.InOrStdin(), files, extensions)
+			r, err := checkConfigDump(cmd.InOrStdin(), files, extensions)
 			if err != nil {
 				return usageError{err}
 			}
@@ -50,7 +50,7 @@ anything differs), 2 if the input cannot be read.`,
 			} else {
 				_, err = io.WriteString(out, r.Text())
 			}
-			if _, differ, refused := r.Counts(); err == nil && (refused > 0 || strict && differ > 0) {
+			if _, differ, failClosed := r.Counts(); err == nil && (failClosed > 0 || strict && differ > 0) {
 				return exitCode(1)
 			}
 			return err
@@ -63,7 +63,7 @@ anything differs), 2 if the input cannot be read.`,
 	return c
 }
 
-func checkDump(in io.Reader, args []string, extensions []extend.Extension) (*preflight.Result, error) {
+func checkConfigDump(in io.Reader, args []string, extensions []extend.Extension) (*preflight.Result, error) {
 	name := "standard input"
 	if len(args) > 0 && args[0] != "-" {
 		f, err := os.Open(args[0])

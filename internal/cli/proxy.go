@@ -54,49 +54,49 @@ Unknown flags are logged and ignored.`,
 			if slices.Contains(args, "--help") || slices.Contains(args, "-h") {
 				return cmd.Help()
 			}
-			return proxy(cmd.Context(), args, extensions)
+			return runProxy(cmd.Context(), args, extensions)
 		},
 	}
 }
 
-func proxy(ctx context.Context, args []string, extensions []extend.Extension) error {
+func runProxy(ctx context.Context, args []string, extensions []extend.Extension) error {
 	flags, _, err := bootstrap.ParseFlags(args)
 	if err != nil {
 		return err
 	}
 	level := new(slog.LevelVar)
-	wanted, wrong := logLevel(flags.LogOutputLevel)
-	level.Set(wanted)
-	log, files := processLog(os.Stdout, flags.LogAsJSON, level)
+	initialLevel, invalid := parseLogLevel(flags.LogOutputLevel)
+	level.Set(initialLevel)
+	log, files := newProcessLogger(os.Stdout, flags.LogAsJSON, level)
 	defer files.Close()
-	for _, item := range wrong {
+	for _, item := range invalid {
 		log.Warn("invalid --log_output_level: expected LEVEL or SCOPE:LEVEL, with a level of debug, info, warn, "+
 			"error, fatal or none", "item", item)
 	}
 	slog.SetDefault(log)
-	neverWaitForStderr()
+	setStderrNonblocking()
 	signal.Ignore(syscall.SIGPIPE) // who reads the log may go away: then its lines are lost, and nothing else
 
 	b, err := bootstrap.Load(bootstrap.Options{Args: append([]string{"proxy"}, args...), Env: os.Environ(), Version: version})
 	if err != nil {
 		return err
 	}
-	b.Reports = append(b.Reports, leftOut(b)...)
+	b.Reports = append(b.Reports, ignoredSettings(b)...)
 	logStart(log, b)
 	if b.Concurrency > 0 {
 		runtime.GOMAXPROCS(b.Concurrency)
 	}
-	memory := &containerMemory{ask: memlimit.FromCgroup, log: log}
-	memory.limit()
-	heapFloor()
+	memory := &containerMemory{readLimit: memlimit.FromCgroup, log: log}
+	memory.setInitialLimit()
+	enableHeapFloor()
 
-	store := identity.NewStore(identity.StoreOptions{Root: b.Root, Log: log, Debounce: b.FileDebounce})
+	store := identity.NewStore(identity.StoreOptions{Root: b.RootDir, Log: log, Debounce: b.FileDebounce})
 	defer store.Close()
-	if err := store.SetExtraAnchors(b.ExtraAnchors); err != nil {
+	if err := store.SetExtraAnchors(b.ExtraTrustAnchors); err != nil {
 		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
 	}
 	registry := waypoint.NewRegistry(b.Node, metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
-	b.Identity.Log, b.Identity.Node, b.Identity.CSR.Observe = log, b.Node, admin.CertificateRequests(registry.Agent)
+	b.Identity.Log, b.Identity.Node, b.Identity.CSR.OnRequestDone = log, b.Node, admin.NewCSRObserver(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {
 		return err
@@ -104,12 +104,12 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 	log.Info("workload certificate", "source", source.String())
 
 	server, err := waypoint.New(waypoint.Config{
-		Node: b.Node, XDS: xdsConfig(b), Identity: source, Secrets: store, Network: b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
-		Registry: registry, LogReasons: b.LogReasons, QuietFailures: b.QuietFailures, Life: b.Life, MaxConnections: b.MaxConnections, Gateways: b.Gateways, Reach: reach(b),
+		Node: b.Node, XDS: xdsConfig(b), IdentitySource: source, Secrets: store, Network: b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
+		Registry: registry, LogDenialReasons: b.LogReasons, DisableFailureLog: b.DisableFailureLog, ConnectionLifetime: b.ConnectionLifetime, MaxConnections: b.MaxConnections, TrustedGateways: b.TrustedGateways, DialPolicy: dialPolicy(b),
 		// In the configuration, zero means "close immediately" instead of "default".
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
-		Drain:     waypoint.Drain{Grace: b.Drain.Termination, ExitOnZero: b.Drain.ExitOnZero, Minimum: b.Drain.Minimum},
-		Logger:    log, Files: files, Compression: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
+		Drain:     waypoint.DrainOptions{GracePeriod: b.Drain.Termination, ExitOnZeroStreams: b.Drain.ExitOnZero, MinDuration: b.Drain.Minimum},
+		Logger:    log, LogFiles: files, Compressors: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
 		WasmBlockedRanges: b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
 	})
 	if err != nil {
@@ -122,10 +122,10 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 }
 
 // reach is where names may lead that clients choose: neither to this node nor to what only this pod can reach, unless it is allowed.
-func reach(b *bootstrap.Bootstrap) cluster.Reach {
-	r := cluster.Reach{Own: slices.Clone(b.IPs), Allowed: b.AllowedNames}
+func dialPolicy(b *bootstrap.Bootstrap) cluster.DialPolicy {
+	r := cluster.DialPolicy{LocalAddrs: slices.Clone(b.IPs), Allowed: b.DynamicDNSAllowedRanges}
 	if b.NodeIP.IsValid() {
-		r.Own = append(r.Own, b.NodeIP)
+		r.LocalAddrs = append(r.LocalAddrs, b.NodeIP)
 	}
 	return r
 }
@@ -133,7 +133,7 @@ func reach(b *bootstrap.Bootstrap) cluster.Reach {
 // serveWithAdmin runs the server and its admin ports; these answer through the drain.
 func serveWithAdmin(ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(), log *slog.Logger) error {
 	sources := adminSources(server, b.Reports, level, quit)
-	sources.Included = b.Stats.Asked
+	sources.StatsInclusion = b.Stats.Asked
 	a := admin.New(sources, adminOptions(b, log))
 	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
 	defer stopAdmin()
@@ -156,11 +156,11 @@ func serveWithAdmin(ctx context.Context, server *waypoint.Server, b *bootstrap.B
 }
 
 // leftOut names the settings that the bootstrap has read and that nothing here acts on.
-func leftOut(b *bootstrap.Bootstrap) []bootstrap.Report {
-	var out []bootstrap.Report
-	add := func(set bool, loud bool, field, value, why string) {
+func ignoredSettings(b *bootstrap.Bootstrap) []bootstrap.SettingReport {
+	var out []bootstrap.SettingReport
+	add := func(set bool, loud bool, field, value, reason string) {
 		if set {
-			out = append(out, bootstrap.Report{Field: field, Value: value, Why: why, Loud: loud})
+			out = append(out, bootstrap.SettingReport{Setting: field, Value: value, Reason: reason, Warn: loud})
 		}
 	}
 	d := &b.Discovery
@@ -177,17 +177,17 @@ func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 	log.Info("Effective config", "config", b.ProxyConfig.String())
 	for _, r := range b.Reports {
 		l := slog.LevelInfo
-		if r.Loud {
+		if r.Warn {
 			l = slog.LevelWarn
 		}
-		log.Log(context.Background(), l, "unsupported setting", "setting", r.Field, "value", r.Value, "why", r.Why)
+		log.Log(context.Background(), l, "unsupported setting", "setting", r.Setting, "value", r.Value, "why", r.Reason)
 	}
 }
 
 // Where Istio's agent looks for istiod's root certificate, relative to the root directory: first what people mount themselves.
 const (
-	mountedRoot = "etc/certs/root-cert.pem"
-	istiodRoot  = "var/run/secrets/istio/root-cert.pem"
+	mountedRootCertPath = "etc/certs/root-cert.pem"
+	istiodRootCertPath  = "var/run/secrets/istio/root-cert.pem"
 )
 
 func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
@@ -202,7 +202,7 @@ func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 	}
 	if d.TokenFile != "" {
 		c.Token = func() (string, error) {
-			t, err := os.ReadFile(under(b.Root, d.TokenFile))
+			t, err := os.ReadFile(resolvePath(b.RootDir, d.TokenFile))
 			if d.TokenOptional && errors.Is(err, fs.ErrNotExist) {
 				return "", xdsclient.ErrNoToken
 			}
@@ -210,23 +210,23 @@ func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
 		}
 	}
 	if !d.Plaintext {
-		c.RootCAs = func() (*x509.CertPool, error) { return roots(b.Root, d.RootCA) }
+		c.RootCAs = func() (*x509.CertPool, error) { return loadRootCAs(b.RootDir, d.RootCA) }
 	}
 	return c
 }
 
 // roots reads istiod's root certificates anew for each connection: the file is a ConfigMap that may change.
-func roots(root, file string) (*x509.CertPool, error) {
+func loadRootCAs(root, file string) (*x509.CertPool, error) {
 	if file == "SYSTEM" {
 		return x509.SystemCertPool()
 	}
 	if file == "" {
-		file = istiodRoot
-		if _, err := os.Stat(under(root, mountedRoot)); err == nil {
-			file = mountedRoot
+		file = istiodRootCertPath
+		if _, err := os.Stat(resolvePath(root, mountedRootCertPath)); err == nil {
+			file = mountedRootCertPath
 		}
 	}
-	pem, err := os.ReadFile(under(root, file))
+	pem, err := os.ReadFile(resolvePath(root, file))
 	if err != nil {
 		return nil, fmt.Errorf("cannot read istiod's root certificate: %w", err)
 	}
@@ -237,14 +237,14 @@ func roots(root, file string) (*x509.CertPool, error) {
 	return pool, nil
 }
 
-func under(root, file string) string {
+func resolvePath(root, file string) string {
 	if filepath.IsAbs(file) {
 		return file
 	}
 	return filepath.Join(root, file)
 }
 
-func address(host string, port int) string {
+func joinHostPort(host string, port int) string {
 	if port == 0 {
 		return ""
 	}

@@ -14,7 +14,7 @@ import (
 )
 
 // requestPorts are those that pilot-agent allows.
-var requestPorts = map[int]bool{15000: true, 15020: true, 15021: true, 15004: true}
+var allowedDebugPorts = map[int]bool{15000: true, 15020: true, 15021: true, 15004: true}
 
 func requestCommand() *cobra.Command {
 	var port int
@@ -23,14 +23,14 @@ func requestCommand() *cobra.Command {
 		Short: "Send an HTTP request to the local waypoint's admin port",
 		Args:  cobra.RangeArgs(2, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if !requestPorts[port] {
+			if !allowedDebugPorts[port] {
 				return usageError{fmt.Errorf("invalid --debug-port %d: must be 15000, 15020, 15021 or 15004", port)}
 			}
 			body := ""
 			if len(args) == 3 {
 				body = args[2]
 			}
-			return request(cmd.Context(), cmd.OutOrStdout(), fmt.Sprintf("http://localhost:%d", port), args[0], args[1], body)
+			return sendAdminRequest(cmd.Context(), cmd.OutOrStdout(), fmt.Sprintf("http://localhost:%d", port), args[0], args[1], body)
 		},
 	}
 	c.Flags().IntVar(&port, "debug-port", 15000, "local port to send the request to: 15000, 15020, 15021 or 15004")
@@ -42,7 +42,7 @@ func requestCommand() *cobra.Command {
 const requestTimeout = 60 * time.Second
 
 // request prints what base+path answers. A status above 399 is an error, save 404, as with pilot-agent.
-func request(ctx context.Context, out io.Writer, base, method, path, body string) error {
+func sendAdminRequest(ctx context.Context, out io.Writer, base, method, path, body string) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, strings.ToUpper(method), base+"/"+strings.TrimPrefix(path, "/"), strings.NewReader(body))

@@ -18,37 +18,37 @@ import (
 type rolloutFlags struct {
 	namespace string
 	cluster   clusterFlags
-	yes       bool
+	confirmed bool
 	force     bool
 	timeout   time.Duration
 }
 
-func (f *rolloutFlags) add(c *cobra.Command) *cobra.Command {
+func (f *rolloutFlags) register(c *cobra.Command) *cobra.Command {
 	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
 	f.cluster.register(c)
 	return c
 }
 
-func (f *rolloutFlags) addYes(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.yes, "yes", false, "run the kubectl commands instead of printing them")
+func (f *rolloutFlags) registerWithConfirm(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&f.confirmed, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
 		"become ready")
-	return f.add(c)
+	return f.register(c)
 }
 
 // do prints the steps, or does them. It does neither if they would leave a policy without anybody who enforces it, unless told to go on.
-func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollout.Step, notes ...string) error {
-	out, k := c.OutOrStdout(), f.cluster.command()
-	lost, err := found.Lost(steps)
-	for _, l := range lost {
+func (f *rolloutFlags) runSteps(c *cobra.Command, state *rollout.NamespaceState, steps []rollout.Step, notes ...string) error {
+	out, k := c.OutOrStdout(), f.cluster.kubectlCommand()
+	unenforced, err := state.UnenforcedAfter(steps)
+	for _, l := range unenforced {
 		fmt.Fprintln(out, "# this change would stop enforcing", l)
 	}
 	switch {
 	case f.force:
 	case err != nil:
 		return usageError{fmt.Errorf("%w\nNothing was changed. Use --force to continue anyway", err)}
-	case len(lost) > 0:
+	case len(unenforced) > 0:
 		return usageError{errors.New("this change would allow requests that are denied today. Nothing was changed. " +
 			"Use --force to continue anyway")}
 	}
@@ -59,9 +59,9 @@ func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollou
 		fmt.Fprintln(out, "Nothing to change.")
 		return nil
 	}
-	if !f.yes {
+	if !f.confirmed {
 		for i := range steps {
-			fmt.Fprintln(out, steps[i].Line(k))
+			fmt.Fprintln(out, steps[i].ShellCommand(k))
 		}
 		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
 		return nil
@@ -69,15 +69,15 @@ func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollou
 	return rollout.Run(c.Context(), k, steps, out, c.ErrOrStderr())
 }
 
-func (f *rolloutFlags) find(ctx context.Context) (*rollout.Found, error) {
+func (f *rolloutFlags) readNamespace(ctx context.Context) (*rollout.NamespaceState, error) {
 	if f.timeout <= 0 {
 		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
 	}
-	found, err := rollout.Find(ctx, f.cluster.command(), f.namespace)
+	state, err := rollout.ReadNamespace(ctx, f.cluster.kubectlCommand(), f.namespace)
 	if err == nil {
-		found.Timeout = f.timeout
+		state.Timeout = f.timeout
 	}
-	return found, err
+	return state, err
 }
 
 func applyCommand() *cobra.Command {
@@ -108,18 +108,18 @@ and stops, unless you pass --force.`,
 					"pull (\"make image\" builds one), or --image= for Istio's default Envoy image")}
 			}
 			var err error
-			if o.Percent, err = percent(canary); err != nil {
+			if o.Percent, err = parsePercent(canary); err != nil {
 				return usageError{err}
 			}
-			found, err := f.find(c.Context())
+			state, err := f.readNamespace(c.Context())
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Apply(found, o)
+			steps, notes, err := rollout.Apply(state, o)
 			if err != nil {
 				return usageError{err}
 			}
-			return f.do(c, found, steps, notes...)
+			return f.runSteps(c, state, steps, notes...)
 		},
 	}
 	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose pods will use the waypoint (required)")
@@ -133,7 +133,7 @@ and stops, unless you pass --force.`,
 	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+
 		"IPs) or all")
 	complete.Values(c, "for", "service", "workload", "all")
-	return f.addYes(c)
+	return f.registerWithConfirm(c)
 }
 
 func canaryCommand() *cobra.Command {
@@ -154,30 +154,30 @@ and stops, unless you pass --force.`,
   waypoint canary 50% --service-account cart -n shop --yes`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) (err error) {
-			if o.Percent, err = percent(args[0]); err != nil {
+			if o.Percent, err = parsePercent(args[0]); err != nil {
 				return usageError{err}
 			}
 			if o.Account == "" {
 				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
-			found, err := f.find(c.Context())
+			state, err := f.readNamespace(c.Context())
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Canary(found, o)
+			steps, notes, err := rollout.Canary(state, o)
 			if err != nil {
 				return usageError{err}
 			}
-			return f.do(c, found, steps, notes...)
+			return f.runSteps(c, state, steps, notes...)
 		},
 	}
 	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose traffic is shifted (required)")
 	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
-	return f.addYes(c)
+	return f.registerWithConfirm(c)
 }
 
 // percent reads 10 and 10%.
-func percent(s string) (int, error) {
+func parsePercent(s string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSuffix(s, "%"))
 	if err != nil || n < 0 || n > 100 {
 		return 0, fmt.Errorf("invalid percentage %q: must be between 0%% and 100%%", s)
@@ -187,7 +187,7 @@ func percent(s string) (int, error) {
 
 func deleteCommand() *cobra.Command {
 	f := &rolloutFlags{}
-	return f.addYes(&cobra.Command{
+	return f.registerWithConfirm(&cobra.Command{
 		Use:   "delete GATEWAY",
 		Short: "Delete a waypoint and remove the labels that refer to it",
 		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
@@ -200,15 +200,15 @@ and stops, unless you pass --force.`,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			found, err := f.find(c.Context())
+			state, err := f.readNamespace(c.Context())
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Delete(c.Context(), f.cluster.command(), found, args[0])
+			steps, notes, err := rollout.Delete(c.Context(), f.cluster.kubectlCommand(), state, args[0])
 			if err != nil {
 				return usageError{err}
 			}
-			return f.do(c, found, steps, notes...)
+			return f.runSteps(c, state, steps, notes...)
 		},
 	})
 }

@@ -52,15 +52,15 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 				return usageError{fmt.Errorf("invalid --wait %v: must not be negative", wait)}
 			}
 			report, err := awaitStatus(c.Context(), wait, c.ErrOrStderr(), func() (*rollout.Report, error) {
-				return rollout.Status(c.Context(), f.cluster.command(), f.namespace, strings.Join(args, ""))
+				return rollout.Status(c.Context(), f.cluster.kubectlCommand(), f.namespace, strings.Join(args, ""))
 			})
 			if err != nil {
 				return err
 			}
 			if output == "json" {
-				err = indented(c, report)
+				err = printJSON(c, report)
 			} else {
-				_, err = io.WriteString(c.OutOrStdout(), statusText(report))
+				_, err = io.WriteString(c.OutOrStdout(), formatStatus(report))
 			}
 			if err == nil && !report.OK {
 				return exitCode(1)
@@ -72,7 +72,7 @@ Exits with code 1 if any check fails. Warnings do not affect the exit code.`,
 	c.Flags().DurationVar(&wait, "wait", 0, "retry for up to this long, until all checks pass and no rollout is in "+
 		"progress")
 	complete.Values(c, "output", "text", "json")
-	return f.add(c)
+	return f.register(c)
 }
 
 // awaitStatus repeats check until it passes or the time is up, and returns the
@@ -82,7 +82,7 @@ func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check 
 	deadline, last := time.Now().Add(limit), ""
 	for {
 		report, err := check()
-		if err != nil || report.OK && !report.Changing || !time.Now().Before(deadline) {
+		if err != nil || report.OK && !report.RolloutInProgress || !time.Now().Before(deadline) {
 			return report, err
 		}
 		reason := "pods are being replaced"
@@ -93,7 +93,7 @@ func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check 
 			}
 		}
 		if reason != last {
-			fmt.Fprintln(log, "waiting:", printable(reason))
+			fmt.Fprintln(log, "waiting:", sanitizeForTerminal(reason))
 		}
 		last = reason
 		select {
@@ -104,13 +104,13 @@ func awaitStatus(ctx context.Context, limit time.Duration, log io.Writer, check 
 	}
 }
 
-func statusText(r *rollout.Report) string {
-	marks := map[rollout.Result]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
+func formatStatus(r *rollout.Report) string {
+	marks := map[rollout.CheckResult]string{rollout.Passed: "ok", rollout.Warning: "warn", rollout.Failed: "NO"}
 	var b strings.Builder
 	for _, c := range r.Checks {
-		fmt.Fprintf(&b, "%-4s %s\n", marks[c.Result], printable(c.Message))
+		fmt.Fprintf(&b, "%-4s %s\n", marks[c.Result], sanitizeForTerminal(c.Message))
 		if c.Hint != "" {
-			fmt.Fprintf(&b, "     hint: %s\n", printable(c.Hint))
+			fmt.Fprintf(&b, "     hint: %s\n", sanitizeForTerminal(c.Hint))
 		}
 	}
 	if r.OK {

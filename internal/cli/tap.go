@@ -48,13 +48,13 @@ each replica. The output reports how many were skipped.
 				}
 			}
 			if base != "" {
-				return showTap(cmd.Context(), base+"/tap?"+q.Encode(), raw, cmd.OutOrStdout())
+				return printTapStream(cmd.Context(), base+"/tap?"+q.Encode(), raw, cmd.OutOrStdout())
 			}
 			if err := (tap.Filter{Status: status}).Check(); err != nil {
 				return usageError{err}
 			}
-			return target.follow(cmd, args, func(ctx context.Context, set *replicas.Set) error {
-				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.Coverage) {
+			return target.withReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.ReplicaCoverage) {
 					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.Name(), coverage)
 				})
 			})
@@ -72,14 +72,14 @@ each replica. The output reports how many were skipped.
 }
 
 // showTap prints the stream of a single admin port until ctx is canceled.
-func showTap(ctx context.Context, address string, raw bool, out io.Writer) error {
+func printTapStream(ctx context.Context, address string, raw bool, out io.Writer) error {
 	err := replicas.ReadTap(ctx, address, tapPrinter(out, raw))
 	var unreachable *url.Error
 	switch {
 	case ctx.Err() != nil:
 		return nil //nolint:nilerr // An interrupt is the normal way to stop.
 	case errors.As(err, &unreachable):
-		return unreachableAdmin(err)
+		return adminUnreachableError(err)
 	}
 	return err
 }
@@ -93,14 +93,14 @@ func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
 		case raw:
 			err = json.NewEncoder(out).Encode(l)
 		default:
-			_, err = io.WriteString(out, tapText(l))
+			_, err = io.WriteString(out, formatTapLine(l))
 		}
 		return err
 	}
 }
 
 // tapText is a line for people.
-func tapText(l *admin.TapLine) string {
+func formatTapLine(l *admin.TapLine) string {
 	missed := ""
 	if l.Missed > 0 {
 		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.Missed)
@@ -131,5 +131,5 @@ func tapText(l *admin.TapLine) string {
 	if r.Reason != "" {
 		text += ": " + r.Reason
 	}
-	return missed + printable(text) + "\n"
+	return missed + sanitizeForTerminal(text) + "\n"
 }

@@ -19,14 +19,14 @@ import (
 type topOptions struct {
 	interval   time.Duration
 	once, json bool
-	rows       int
+	maxRows    int
 	// stay is the longest time between two samples. The waypoint stops counting
 	// after 30 seconds without one.
-	stay time.Duration
+	keepaliveInterval time.Duration
 }
 
 func topCommand() *cobra.Command {
-	o := topOptions{stay: 10 * time.Second}
+	o := topOptions{keepaliveInterval: 10 * time.Second}
 	var target observeFlags
 	c := &cobra.Command{
 		Use:   "top [GATEWAY]",
@@ -51,8 +51,8 @@ client is watching, so the first figures appear after one interval.
 			if base != "" {
 				return o.run(cmd.Context(), cmd.OutOrStdout(), adminSampler(base))
 			}
-			return target.follow(cmd, args, func(ctx context.Context, set *replicas.Set) error {
-				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.Top, error) {
+			return target.withReplicas(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.TopSnapshot, error) {
 					return set.Top(ctx), nil
 				})
 			})
@@ -63,12 +63,12 @@ client is watching, so the first figures appear after one interval.
 	f.DurationVar(&o.interval, "interval", 2*time.Second, "refresh interval")
 	f.BoolVar(&o.once, "once", false, "print the statistics for one interval and exit")
 	f.BoolVar(&o.json, "json", false, "print each interval as a line of JSON")
-	f.IntVar(&o.rows, "rows", 20, "maximum number of rows per table")
+	f.IntVar(&o.maxRows, "rows", 20, "maximum number of rows per table")
 	return c
 }
 
 // A sampler returns a waypoint's current totals.
-type sampler func(context.Context) (*admin.Top, error)
+type sampler func(context.Context) (*admin.TopSnapshot, error)
 
 // run prints the statistics of each interval until ctx is canceled.
 func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) error {
@@ -78,13 +78,13 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 	}
 	tick := time.NewTicker(o.interval)
 	defer tick.Stop()
-	stay := time.NewTicker(o.stay)
-	defer stay.Stop()
+	keepalive := time.NewTicker(o.keepaliveInterval)
+	defer keepalive.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-stay.C:
+		case <-keepalive.C:
 			_, _ = sample(ctx) // The sample at the end of the interval reports any error.
 			continue
 		case <-tick.C:
@@ -96,9 +96,9 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 		if err != nil {
 			return err
 		}
-		w := top.Between(before, now)
+		w := top.NewWindow(before, now)
 		before = now
-		if err := o.show(out, &w); err != nil || o.once {
+		if err := o.printWindow(out, &w); err != nil || o.once {
 			return err
 		}
 	}
@@ -107,11 +107,11 @@ func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) err
 // clearScreen puts the cursor at the top left and clears what is behind it.
 const clearScreen = "\x1b[H\x1b[2J"
 
-func (o *topOptions) show(out io.Writer, w *top.Window) error {
+func (o *topOptions) printWindow(out io.Writer, w *top.Window) error {
 	if o.json {
 		return json.NewEncoder(out).Encode(w)
 	}
-	text := w.Table(o.rows)
+	text := w.Table(o.maxRows)
 	switch {
 	case o.once:
 	case isTerminal(out):
@@ -134,16 +134,16 @@ func isTerminal(w io.Writer) bool {
 
 // adminSampler returns a sampler for a single admin port.
 func adminSampler(base string) sampler {
-	return func(ctx context.Context) (*admin.Top, error) {
+	return func(ctx context.Context) (*admin.TopSnapshot, error) {
 		body, err := replicas.Fetch(ctx, base+"/top")
 		var status *replicas.StatusError
 		if errors.As(err, &status) {
 			return nil, fmt.Errorf("%s/top returned status %d; check that --admin points to a gowaypoint admin port",
 				base, status.Code)
 		} else if err != nil {
-			return nil, unreachableAdmin(err)
+			return nil, adminUnreachableError(err)
 		}
-		var t admin.Top
+		var t admin.TopSnapshot
 		if err := json.Unmarshal(body, &t); err != nil {
 			return nil, fmt.Errorf("%s/top: %w", base, err)
 		}

@@ -20,9 +20,9 @@ import (
 )
 
 // runTop runs the command and returns what it printed to out.
-func runTop(ctx context.Context, t *testing.T, out *output, args ...string) string {
+func runTop(ctx context.Context, t *testing.T, out *syncBuffer, args ...string) string {
 	t.Helper()
-	root := command()
+	root := newRootCommand()
 	root.SetOut(out)
 	root.SetArgs(append([]string{"top"}, args...))
 	if err := root.ExecuteContext(ctx); err != nil {
@@ -32,20 +32,20 @@ func runTop(ctx context.Context, t *testing.T, out *output, args ...string) stri
 }
 
 // What `waypoint top` shows of a real waypoint in this process, whose policy allows GET alone.
-func TestTop(t *testing.T) {
+func TestTopShowsLiveTraffic(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
-	out := &output{}
-	ended := make(chan error, 1)
+	out := &syncBuffer{}
+	done := make(chan error, 1)
 	go func() {
-		ended <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, Admin: adminSources})
+		done <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, Admin: adminSources})
 	}()
 	defer func() {
 		cancel()
-		if err := <-ended; err != nil {
+		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	}()
-	out.await(t, "census")
+	out.waitFor(t, "census")
 	after := func(label string) string {
 		_, rest, _ := strings.Cut(out.String(), label)
 		return strings.Trim(strings.Fields(rest)[0], ",")
@@ -57,7 +57,7 @@ func TestTop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	front := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(look *httputil.ProxyRequest) {
+	front := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(proxyReq *httputil.ProxyRequest) {
 		for _, method := range slices.Repeat([]string{http.MethodGet, http.MethodPost}, 10) {
 			if req, err := http.NewRequestWithContext(ctx, method, in+"/hello", http.NoBody); err == nil {
 				if resp, err := http.DefaultClient.Do(req); err == nil {
@@ -65,12 +65,12 @@ func TestTop(t *testing.T) {
 				}
 			}
 		}
-		look.SetURL(target)
+		proxyReq.SetURL(target)
 	}})
 	defer front.Close()
 
 	var w top.Window
-	if err := json.Unmarshal([]byte(runTop(ctx, t, &output{}, "--admin", front.URL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
+	if err := json.Unmarshal([]byte(runTop(ctx, t, &syncBuffer{}, "--admin", front.URL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)
 	}
 	if len(w.Routes) != 1 || w.Seconds < 0.4 {
@@ -87,7 +87,7 @@ func TestTop(t *testing.T) {
 	// Without --once it goes on, until somebody ends it.
 	live, end := context.WithTimeout(ctx, 15*time.Second)
 	defer end()
-	tables := &output{}
+	tables := &syncBuffer{}
 	go func() {
 		for live.Err() == nil && strings.Count(tables.String(), "REQ/S") < 2 {
 			time.Sleep(10 * time.Millisecond)
@@ -104,28 +104,28 @@ func TestTop(t *testing.T) {
 }
 
 // In a long window the waypoint is looked at meanwhile, or it would stop counting.
-func TestTopStays(t *testing.T) {
-	ctx, enough := context.WithTimeout(t.Context(), time.Minute)
-	defer enough()
-	var looks atomic.Int32
+func TestTopKeepsSamplingDuringLongInterval(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	var samples atomic.Int32
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		if looks.Add(1) == 4 {
-			enough()
+		if samples.Add(1) == 4 {
+			cancel()
 		}
 		_, _ = w.Write([]byte("{}")) // to memory
 	}))
 	defer s.Close()
-	o := topOptions{interval: time.Hour, once: true, stay: 50 * time.Millisecond}
+	o := topOptions{interval: time.Hour, once: true, keepaliveInterval: 50 * time.Millisecond}
 	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
 		t.Fatal(err)
 	}
-	if n := looks.Load(); n < 4 {
+	if n := samples.Load(); n < 4 {
 		t.Errorf("%d looks", n)
 	}
 }
 
 // What is wrong is said so that one knows what to do.
-func TestTopRefused(t *testing.T) {
+func TestTopErrorMessages(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	for _, c := range []struct{ url, interval, want string }{
@@ -133,7 +133,7 @@ func TestTopRefused(t *testing.T) {
 			"admin port"},
 		{other.URL, "1ms", "invalid --interval 1ms: must be at least 100ms"},
 	} {
-		root := command()
+		root := newRootCommand()
 		root.SetArgs([]string{"top", "--once", "--admin", c.url, "--interval", c.interval})
 		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.url, err)

@@ -28,14 +28,14 @@ func versionCommand() *cobra.Command {
 			switch {
 			case output == "json":
 				return json.NewEncoder(out).Encode(map[string]any{"clientVersion": map[string]string{
-					"version": version, "revision": revision(), "golang_version": runtime.Version(), "istio_version": bootstrap.IstioVersion,
+					"version": version, "revision": buildRevision(), "golang_version": runtime.Version(), "istio_version": bootstrap.IstioVersion,
 				}})
 			case output != "":
 				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
 			case short:
 				fmt.Fprintln(out, version)
 			default:
-				fmt.Fprintln(out, versionText())
+				fmt.Fprintln(out, versionString())
 			}
 			return nil
 		},
@@ -46,15 +46,15 @@ func versionCommand() *cobra.Command {
 	return c
 }
 
-func versionText() string {
-	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, revision(), runtime.Version(), bootstrap.IstioVersion)
+func versionString() string {
+	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, buildRevision(), runtime.Version(), bootstrap.IstioVersion)
 }
 
 // revision is the commit that the binary was built from. `go install …@latest` knows the module's version alone, which is a tag, or has the commit at its end.
-func revision() string {
+func buildRevision() string {
 	info, ok := debug.ReadBuildInfo()
 	if !ok {
-		return unknown
+		return unknownRevision
 	}
 	for _, s := range info.Settings {
 		if s.Key == "vcs.revision" {
@@ -64,17 +64,17 @@ func revision() string {
 	return moduleRevision(info.Main.Version)
 }
 
-const unknown = "unknown"
+const unknownRevision = "unknown"
 
 // pseudoVersion is that of a commit without a tag: time and commit are its last parts.
-var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
+var pseudoVersionPattern = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
 
 func moduleRevision(version string) string {
-	if m := pseudoVersion.FindStringSubmatch(version); m != nil {
+	if m := pseudoVersionPattern.FindStringSubmatch(version); m != nil {
 		return m[1]
 	}
 	if version == "" || version == "(devel)" {
-		return unknown
+		return unknownRevision
 	}
 	return version
 }

@@ -22,7 +22,7 @@ func waitCommand() *cobra.Command {
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !strings.Contains(url, "://") { // an address, as other commands take it
-				address, err := hostPort(url, healthPort)
+				address, err := parseHostPort(url, healthPort)
 				if err != nil {
 					return usageError{fmt.Errorf("--url: %w", err)}
 				}
@@ -31,7 +31,7 @@ func waitCommand() *cobra.Command {
 			ctx, cancel := context.WithTimeout(cmd.Context(), time.Duration(timeout)*time.Second)
 			defer cancel()
 			client := &http.Client{Timeout: time.Duration(requestMillis) * time.Millisecond}
-			return wait(ctx, client, url, time.Duration(period)*time.Millisecond)
+			return waitUntilReady(ctx, client, url, time.Duration(period)*time.Millisecond)
 		},
 	}
 	// pilot-agent's flags and defaults.
@@ -42,7 +42,7 @@ func waitCommand() *cobra.Command {
 	return c
 }
 
-func wait(ctx context.Context, client *http.Client, url string, period time.Duration) error {
+func waitUntilReady(ctx context.Context, client *http.Client, url string, period time.Duration) error {
 	var last string
 	for {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)

@@ -14,9 +14,9 @@ import (
 )
 
 // What a mesh is configured with.
-const configured = meshOfCart + policiesOfCart
+const conformanceManifests = cartMeshYAML + cartPoliciesYAML
 
-const meshOfCart = `
+const cartMeshYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: default, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
@@ -47,7 +47,7 @@ metadata: {name: cart, labels: {app: cart}}
 spec: {containers: [{name: cart}]}
 `
 
-const policiesOfCart = `
+const cartPoliciesYAML = `
 ---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -90,11 +90,11 @@ spec:
 `
 
 // from is where the requests come from.
-var from = netip.MustParseAddr("10.244.9.9")
+var testSourceIP = netip.MustParseAddr("10.244.9.9")
 
-func startConfigured(t *testing.T) *stack {
+func startConformanceDemo(t *testing.T) *environment {
 	t.Helper()
-	s, err := start(t.Context(), options(&bytes.Buffer{}), []manifests.File{{Name: "mesh.yaml", Data: []byte(configured)}})
+	s, err := startEnvironment(t.Context(), testOptions(&bytes.Buffer{}), []manifests.File{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,28 +102,30 @@ func startConfigured(t *testing.T) *stack {
 	return s
 }
 
-func planFor(t *testing.T, o conformance.Options) *conformance.Plan {
+func conformancePlan(t *testing.T, o conformance.Options) *conformance.Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(configured)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(conformanceManifests)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Gateway, o.Everything, o.From = "default/waypoint", true, from
-	plan, err := conformance.Make(set, o)
+	o.Gateway, o.SendAll, o.SourceIP = "default/waypoint", true, testSourceIP
+	plan, err := conformance.NewPlan(set, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return plan
 }
 
-func (s *stack) conforms(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
+func (s *environment) runConformance(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
 	t.Helper()
 	client := &conformance.Client{
 		Waypoint: "10.245.0.1:15008", Identity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
-		Dial: func(ctx context.Context, to string) (net.Conn, error) { return s.network.DialFrom(ctx, from, to) },
+		Dial: func(ctx context.Context, to string) (net.Conn, error) {
+			return s.network.DialFrom(ctx, testSourceIP, to)
+		},
 	}
 	defer client.Close()
-	decisions, err := conformance.Follow(t.Context(), s.admin.AdminAddr().String())
+	decisions, err := conformance.WatchDecisions(t.Context(), s.admin.AdminAddr().String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -131,26 +133,26 @@ func (s *stack) conforms(t *testing.T, plan *conformance.Plan, perSecond float64
 	if err != nil {
 		t.Fatal(err)
 	}
-	decisions.Compare(results)
+	decisions.UpdateResults(results)
 	return results
 }
 
 // Connections without HTTP. Where nobody at all is let through, as to Service closed, a client cannot tell a refusal from a Service without pods: the waypoint
 // can, on its admin port.
-func TestConformanceOfConnections(t *testing.T) {
-	s := startConfigured(t)
-	plan := planFor(t, conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
+func TestConformanceOnTCPPorts(t *testing.T) {
+	s := startConformanceDemo(t)
+	plan := conformancePlan(t, conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
 		{"all are refused", `"9000"`, `"9001"`},
 		{"all are let through", "namespaces: [sync]", `namespaces: ["*"]`},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
-			if err := s.apply(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(strings.Replace(configured, fault.old, fault.new, 1))}}); err != nil {
+			if err := s.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(strings.Replace(conformanceManifests, fault.old, fault.new, 1))}}); err != nil {
 				t.Fatal(err)
 			}
-			results := s.conforms(t, plan, 50) // it tells of 100 in a second
-			agree, differ := conformance.Count(results, conformance.Agrees), conformance.Count(results, conformance.Differs)
+			results := s.runConformance(t, plan, 50) // it tells of 100 in a second
+			agree, differ := conformance.CountOutcome(results, conformance.Agrees), conformance.CountOutcome(results, conformance.Differs)
 			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
 				t.Errorf("%+v", results)
 			}
@@ -160,26 +162,26 @@ func TestConformanceOfConnections(t *testing.T) {
 
 // A waypoint with a fault is found out, and one that does as it is told is not. e2e/verdicts has more faults, and Envoy.
 func TestConformanceFindsFaults(t *testing.T) {
-	s := startConfigured(t)
-	plan := planFor(t, conformance.Options{Services: []string{"Service/default/cart"}})
+	s := startConformanceDemo(t)
+	plan := conformancePlan(t, conformance.Options{Services: []string{"Service/default/cart"}})
 	for _, fault := range []struct{ name, old, new string }{
 		{"none", "", ""},
-		{"a policy is left out", policiesOfCart, ""},
+		{"a policy is left out", cartPoliciesYAML, ""},
 		{"another policy decides", "name: read", "name: other"},
 		{"a host does without its port form", `, "cart.default:*"`, ""},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
-			faulty := strings.Replace(configured, fault.old, fault.new, 1)
-			if err := s.apply(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
+			faulty := strings.Replace(conformanceManifests, fault.old, fault.new, 1)
+			if err := s.applyManifests(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
 				t.Fatal(err)
 			}
-			results := s.conforms(t, plan, 10_000)
+			results := s.runConformance(t, plan, 10_000)
 			var report strings.Builder
-			if err := conformance.Text(&report, plan, results); err != nil {
+			if err := conformance.WriteText(&report, plan, results); err != nil {
 				t.Fatal(err)
 			}
-			differ := conformance.Count(results, conformance.Differs)
-			if (differ == 0) != (fault.name == "none") || conformance.Count(results, conformance.NoVerdict) > 0 || differ+conformance.Count(results, conformance.Agrees) < 100 {
+			differ := conformance.CountOutcome(results, conformance.Differs)
+			if (differ == 0) != (fault.name == "none") || conformance.CountOutcome(results, conformance.Failed) > 0 || differ+conformance.CountOutcome(results, conformance.Agrees) < 100 {
 				t.Error(report.String())
 			}
 		})

@@ -18,21 +18,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
-func options(out *bytes.Buffer) Options {
+func testOptions(out *bytes.Buffer) Options {
 	return Options{
 		AnyPort: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
-		Admin: func(s *waypoint.Server, _ []bootstrap.Report, level *slog.LevelVar, _ func()) admin.Sources {
-			return admin.Sources{Proxy: s, Level: level}
+		Admin: func(s *waypoint.Server, _ []bootstrap.SettingReport, level *slog.LevelVar, _ func()) admin.Sources {
+			return admin.Sources{Proxy: s, LogLevel: level}
 		},
 	}
 }
 
 // A table that expects what the policies do not give fails, whichever column is wrong.
-func TestOnceNoticesWhatIsUnexpected(t *testing.T) {
-	wrong := []probe{refused("GET"), passes("POST"), get("v9"), refused("POST")}
+func TestOnceReportsUnexpectedResponses(t *testing.T) {
+	wrong := []probe{deniedProbe("GET"), allowedProbe("POST"), versionProbe("v9"), deniedProbe("POST")}
 	wrong[3].wantDetails = "rbac_access_denied_matched_policy[another]"
 	var out bytes.Buffer
-	err := once(context.Background(), options(&out), []step{{title: "wrong", probes: wrong}})
+	err := runScenario(context.Background(), testOptions(&out), []scenarioStep{{title: "wrong", probes: wrong}})
 	if !errors.Is(err, ErrUnexpected) {
 		t.Errorf("error %v", err)
 	}
@@ -49,7 +49,7 @@ func TestOnceNoticesWhatIsUnexpected(t *testing.T) {
 	}
 }
 
-const tcpMesh = `
+const tcpMeshYAML = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: waypoint}
@@ -82,22 +82,22 @@ spec:
 `
 
 // TCP goes the same way, on a declared port and on a sniffed one, through HBONE and to a pod outside of the mesh.
-func TestTCP(t *testing.T) {
+func TestTCPPolicyEnforcement(t *testing.T) {
 	for _, mode := range []string{"ambient", "none"} {
 		t.Run(mode, func(t *testing.T) {
-			text := strings.Replace(tcpMesh, "{app: echo}}\nspec: {containers", "{app: echo, istio.io/dataplane-mode: "+mode+"}}\nspec: {containers", 1)
+			text := strings.Replace(tcpMeshYAML, "{app: echo}}\nspec: {containers", "{app: echo, istio.io/dataplane-mode: "+mode+"}}\nspec: {containers", 1)
 			ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 			defer cancel()
-			s, err := start(ctx, options(&bytes.Buffer{}), []manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
+			s, err := startEnvironment(ctx, testOptions(&bytes.Buffer{}), []manifests.File{{Name: "tcp.yaml", Data: []byte(text)}})
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer s.Close()
 			for _, port := range []uint16{9000, 7000} {
-				if got, err := s.echo(ctx, t, "good", port); err != nil || got != "hello me\n" {
+				if got, err := s.sendTCPLine(ctx, t, "good", port); err != nil || got != "hello me\n" {
 					t.Errorf("port %d, good: %q, %v", port, got, err)
 				}
-				if got, err := s.echo(ctx, t, "bad", port); err == nil {
+				if got, err := s.sendTCPLine(ctx, t, "bad", port); err == nil {
 					t.Errorf("port %d, bad: %q came through", port, got)
 				}
 			}
@@ -105,16 +105,16 @@ func TestTCP(t *testing.T) {
 	}
 }
 
-func (s *stack) echo(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
+func (s *environment) sendTCPLine(ctx context.Context, t *testing.T, account string, port uint16) (string, error) {
 	t.Helper()
 	mesh := s.mesh.Load()
-	as, err := caller(mesh, account)
+	clientPod, err := findClientPod(mesh, account)
 	if err != nil {
 		t.Fatal(err)
 	}
 	target := netip.AddrPortFrom(mesh.Service("default", "echo").VIP, port)
 	identity := manifests.Account(mesh.Waypoint).Principal()
-	c, err := s.client.Tunnel(ctx, as, netip.AddrPortFrom(s.address, 15008), identity, target.String())
+	c, err := s.client.Tunnel(ctx, clientPod, netip.AddrPortFrom(s.podIP, 15008), identity, target.String())
 	if err != nil {
 		return "", err
 	}
@@ -125,8 +125,8 @@ func (s *stack) echo(ctx context.Context, t *testing.T, account string, port uin
 	return bufio.NewReader(c).ReadString('\n')
 }
 
-func TestDestinationNames(t *testing.T) {
-	mesh, err := manifests.Load([]manifests.File{{Name: "tcp.yaml", Data: []byte(tcpMesh)}})
+func TestFindDestination(t *testing.T) {
+	mesh, err := manifests.Load([]manifests.File{{Name: "tcp.yaml", Data: []byte(tcpMeshYAML)}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func TestDestinationNames(t *testing.T) {
 		"echo.default.svc.cluster.local": "echo:9000", "echo.other": "", "ech": "", "echo.def": "", "echo:http": "",
 	} {
 		got := ""
-		if s, port, err := destination(mesh, to); err == nil {
+		if s, port, err := findDestination(mesh, to); err == nil {
 			got = fmt.Sprintf("%s:%d", s.Name, port)
 		}
 		if got != want {

@@ -12,13 +12,13 @@ import (
 	"testing"
 )
 
-const root = "../../"
+const repoRoot = "../../"
 
 // docs is the text of all pages.
-func docs(t *testing.T) string {
+func readAllDocs(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
-	pages, err := filepath.Glob(root + "docs/*/*.md")
+	pages, err := filepath.Glob(repoRoot + "docs/*/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}
@@ -33,15 +33,15 @@ func docs(t *testing.T) string {
 }
 
 // Every metric that a waypoint has of its own stands on a page.
-func TestMetricsHaveARow(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+func TestExportedMetricsAreDocumented(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read}
 spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: [{operation: {methods: [GET]}}]}]}
 `})
 	for _, method := range []string{"GET", "POST"} {
-		ask(t, s, method, "/hello", nil)
+		sendRequest(t, s, method, "/hello", nil)
 	}
 	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", s.admin.PrometheusAddr()))
 	if err != nil {
@@ -52,7 +52,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 	if err != nil {
 		t.Fatal(err)
 	}
-	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), docs(t)
+	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), readAllDocs(t)
 	if len(names) < 20 {
 		t.Errorf("the page has only %d metrics of ours", len(names))
 	}
@@ -65,11 +65,11 @@ spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: 
 
 // metrics.md has all of them, those too that show only when something is wrong.
 func TestMetricsPageIsComplete(t *testing.T) {
-	source, err := os.ReadFile(root + "waypoint/metrics.go")
+	source, err := os.ReadFile(repoRoot + "waypoint/metrics.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(root + "docs/reference/metrics.md")
+	page, err := os.ReadFile(repoRoot + "docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,9 +85,9 @@ func TestMetricsPageIsComplete(t *testing.T) {
 }
 
 // So does every setting.
-func TestSettingsHaveARow(t *testing.T) {
-	text, setting, found := docs(t), regexp.MustCompile(`ownPrefix \+ "(\w+)"`), 0
-	b, err := os.ReadFile(root + "waypoint/bootstrap/own.go")
+func TestSettingsAreDocumented(t *testing.T) {
+	text, setting, found := readAllDocs(t), regexp.MustCompile(`gowaypointEnvPrefix \+ "(\w+)"`), 0
+	b, err := os.ReadFile(repoRoot + "waypoint/bootstrap/gowaypointenv.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,25 +14,25 @@ import (
 )
 
 // example is a request for the greeting.
-type example struct {
+type exampleRequest struct {
 	query.Query
-	as    *manifests.Pod
-	named bool   // it says as whom
-	to    string // "" is the service to which requests go that name none
+	client         *manifests.Pod
+	explicitClient bool   // it says as whom
+	service        string // "" is the service to which requests go that name none
 }
 
 // curl is the request for a shell.
-func (e *example) curl(in string) string {
+func (e *exampleRequest) curlCommand(baseURL string) string {
 	words := []string{"curl"}
-	add := func(flag, value string) { words = append(words, flag, query.Quote(value)) }
+	add := func(flag, value string) { words = append(words, flag, query.ShellQuote(value)) }
 	if e.Method != http.MethodGet {
 		add("-X", e.Method)
 	}
-	if e.named {
-		add("-H", "x-demo-as: "+e.as.Account.String())
+	if e.explicitClient {
+		add("-H", "x-demo-as: "+e.client.Account.String())
 	}
-	if e.to != "" {
-		add("-H", "x-demo-to: "+e.to)
+	if e.service != "" {
+		add("-H", "x-demo-to: "+e.service)
 	}
 	if e.Claims != nil {
 		claims, _ := json.Marshal(e.Claims) // they came out of policies, as texts and lists of them
@@ -41,22 +41,22 @@ func (e *example) curl(in string) string {
 	for _, h := range e.Headers {
 		add("-H", h.Name+": "+h.Value)
 	}
-	return strings.Join(append(words, query.Quote(in+e.Path)), " ")
+	return strings.Join(append(words, query.ShellQuote(baseURL+e.Path)), " ")
 }
 
 // asking looks for requests to a service.
-type asking struct {
+type exampleFinder struct {
 	mesh    *manifests.Mesh
 	service *manifests.Service
 	port    uint16
 }
 
 // manyTries bounds the search: whoever starts the demo waits for it.
-const manyTries = 2000
+const maxExampleCandidates = 2000
 
 // find returns a request of a pod that the policies allow, or one that they refuse; nil if none was found. What is plain comes first.
-func (a *asking) find(as *manifests.Pod, allowed bool) *example {
-	rules, err := istio.Compile(a.mesh.Policies, targetOf(a.mesh, a.service))
+func (a *exampleFinder) find(clientPod *manifests.Pod, allowed bool) *exampleRequest {
+	rules, err := istio.Compile(a.mesh.Policies, policyTarget(a.mesh, a.service))
 	if err != nil {
 		return nil // nothing is in force then, and that has been said
 	}
@@ -64,17 +64,17 @@ func (a *asking) find(as *manifests.Pod, allowed bool) *example {
 	if err != nil {
 		return nil //nolint:nilerr // as above
 	}
-	path := a.path()
+	path := a.routedPath()
 	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
-	if found, err := witness.Of(a.mesh.Policies, witness.Options{Target: targetOf(a.mesh, a.service), Defaults: tries[0], Limit: manyTries}); err == nil {
+	if found, err := witness.Generate(a.mesh.Policies, witness.Options{Target: policyTarget(a.mesh, a.service), Defaults: tries[0], Limit: maxExampleCandidates}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
-	standard, _ := caller(a.mesh, "")
+	defaultPod, _ := findClientPod(a.mesh, "")
 	for _, q := range tries {
-		if !typeable(&q, len(a.mesh.Authentications) > 0) {
+		if !isCurlFriendly(&q, len(a.mesh.Authentications) > 0) {
 			continue
 		}
-		q.Source, q.SourceIP, q.RemoteIP = as.Account.Principal(), as.IP, as.IP
+		q.Source, q.SourceIP, q.RemoteIP = clientPod.Account.Principal(), clientPod.IP, clientPod.IP
 		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port), a.port, a.service.VIP
 		r, err := q.Request(pathnorm.Base)
 		if err != nil {
@@ -85,21 +85,21 @@ func (a *asking) find(as *manifests.Pod, allowed bool) *example {
 			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
 		}
 		if passes == allowed {
-			return &example{Query: q, as: as, named: as != standard}
+			return &exampleRequest{Query: q, client: clientPod, explicitClient: clientPod != defaultPod}
 		}
 	}
 	return nil
 }
 
 // typeable tells whether somebody would type a request, and whether curl sends it as it is.
-func typeable(q *query.Query, tokens bool) bool {
+func isCurlFriendly(q *query.Query, hasJWTRules bool) bool {
 	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") && !strings.Contains(q.Path, "/.")
 	return plain && q.Method != "" && strings.ToUpper(q.Method) == q.Method && q.Method != http.MethodHead && q.Method != http.MethodConnect &&
-		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || tokens)
+		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || hasJWTRules)
 }
 
 // path is one that leads somewhere: of a service with routes, one that they have.
-func (a *asking) path() string {
+func (a *exampleFinder) routedPath() string {
 	for _, r := range a.mesh.Routes {
 		for _, p := range r.Parents {
 			if p.Namespace != a.service.Namespace || p.Name != a.service.Name {

@@ -13,9 +13,9 @@ import (
 
 // explain says which policy let a request pass, or why none did. It asks package authz with the policies of the manifests and
 // the request as the client sent it; the verdict itself is the waypoint's.
-func explain(x *exchange) string {
+func explainDecision(x *requestRecord) string {
 	mesh := x.mesh
-	rules, err := istio.Compile(mesh.Policies, targetOf(mesh, x.service))
+	rules, err := istio.Compile(mesh.Policies, policyTarget(mesh, x.service))
 	if err != nil {
 		return err.Error()
 	}
@@ -26,7 +26,7 @@ func explain(x *exchange) string {
 	if len(chain) == 0 {
 		return "no policy applies to " + x.service.Name
 	}
-	req, err := x.request()
+	req, err := x.authzRequest()
 	if err != nil {
 		return err.Error()
 	}
@@ -41,7 +41,7 @@ func explain(x *exchange) string {
 		}
 		if f.Shadow != nil {
 			if d := f.Shadow.Decide(req); d.Policy != "" {
-				fmt.Fprintf(&b, "dry run: %s policy %s would match\n", f.Shadow.Action(), policyName(d.Policy))
+				fmt.Fprintf(&b, "dry run: %s policy %s would match\n", f.Shadow.Action(), shortRuleName(d.Policy))
 			}
 		}
 	}
@@ -49,7 +49,7 @@ func explain(x *exchange) string {
 }
 
 // targetOf is what the waypoint decides for when a request is for a service.
-func targetOf(m *manifests.Mesh, s *manifests.Service) istio.Target {
+func policyTarget(m *manifests.Mesh, s *manifests.Service) istio.Target {
 	return istio.Target{
 		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name},
 		Objects: []istio.Object{{Kind: "Service", Namespace: s.Namespace, Name: s.Name}},
@@ -60,23 +60,23 @@ func writeExplanation(b *strings.Builder, x authz.Explanation) {
 	d := x.Decision
 	switch {
 	case d.Policy != "" && d.Action == authz.Log:
-		fmt.Fprintf(b, "audited by %s\n", policyName(d.Policy))
+		fmt.Fprintf(b, "audited by %s\n", shortRuleName(d.Policy))
 	case d.Policy != "" && d.Allowed:
-		fmt.Fprintf(b, "allowed by %s\n", policyName(d.Policy))
+		fmt.Fprintf(b, "allowed by %s\n", shortRuleName(d.Policy))
 	case d.Policy != "":
-		fmt.Fprintf(b, "denied by %s\n", policyName(d.Policy))
+		fmt.Fprintf(b, "denied by %s\n", shortRuleName(d.Policy))
 	case !d.Allowed:
 		b.WriteString("no ALLOW policy matches:\n")
 		for _, p := range x.Policies {
 			for _, f := range p.Reasons {
-				fmt.Fprintf(b, "  %s: %s\n", policyName(p.Policy), f)
+				fmt.Fprintf(b, "  %s: %s\n", shortRuleName(p.Policy), f)
 			}
 		}
 	}
 }
 
 // policyName shortens ns[default]-policy[allow-get]-rule[0] to "allow-get rule 0".
-func policyName(key string) string {
+func shortRuleName(key string) string {
 	src, ok := authz.ParseSource(key)
 	if !ok {
 		return key
@@ -85,10 +85,10 @@ func policyName(key string) string {
 }
 
 // request is the exchange in authz's terms.
-func (x *exchange) request() (*authz.Request, error) {
+func (x *requestRecord) authzRequest() (*authz.Request, error) {
 	q := query.Query{
-		Source: x.as.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri, Claims: x.claims, Port: x.port,
-		DestinationIP: x.service.VIP, SourceIP: x.as.IP, RemoteIP: x.as.IP,
+		Source: x.client.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri, Claims: x.claims, Port: x.port,
+		DestinationIP: x.service.VIP, SourceIP: x.client.IP, RemoteIP: x.client.IP,
 	}
 	for name, values := range x.header {
 		for _, v := range values {

@@ -11,8 +11,8 @@ import (
 )
 
 // A filter of the program's own is chosen by a WasmPlugin alone: the Service that it is for is made up.
-func TestExtension(t *testing.T) {
-	o := options(&bytes.Buffer{})
+func TestWasmPluginEnablesExtension(t *testing.T) {
+	o := testOptions(&bytes.Buffer{})
 	o.Extensions = []extend.Extension{extend.Filter("tenant", func(c struct{ Header string }) extend.Hooks {
 		return extend.Hooks{Request: func(r *extend.Request) *extend.Reply {
 			if r.Header(c.Header) == "" {
@@ -21,7 +21,7 @@ func TestExtension(t *testing.T) {
 			return nil
 		}}
 	})}
-	s, _ := startOn(t, o, map[string]string{"plugin.yaml": `
+	s, _ := startWithManifests(t, o, map[string]string{"plugin.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: WasmPlugin
 metadata: {name: tenant, namespace: shop}
@@ -32,7 +32,7 @@ spec:
   pluginConfig: {header: x-tenant}
 `})
 	for tenant, want := range map[string]int{"": http.StatusPaymentRequired, "a": http.StatusOK} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.entry.addr()+"/", http.NoBody)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.frontend.addr()+"/", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,15 +51,15 @@ spec:
 
 // The example of the rate limiting guide works as it is written.
 func TestRateLimitGuide(t *testing.T) {
-	page, err := os.ReadFile(root + "docs/guides/rate-limiting.md")
+	page, err := os.ReadFile(repoRoot + "docs/guides/rate-limiting.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, example, _ := strings.Cut(string(page), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.entry.addr()+"/checkout", http.NoBody)
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.frontend.addr()+"/checkout", http.NoBody)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +88,7 @@ func TestRateLimitGuide(t *testing.T) {
 
 func TestInvalidPluginConfigIsReported(t *testing.T) {
 	var out bytes.Buffer
-	startOn(t, options(&out), map[string]string{"limits.yaml": `
+	startWithManifests(t, testOptions(&out), map[string]string{"limits.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: WasmPlugin
 metadata: {name: limits, namespace: shop}

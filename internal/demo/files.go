@@ -13,7 +13,7 @@ import (
 
 // readFiles reads the manifests in o.Paths and completes them with the embedded
 // ones. The notes are for the user.
-func readFiles(o Options) (files []manifests.File, notes []string, err error) {
+func readManifests(o Options) (files []manifests.File, notes []string, err error) {
 	paths, dir := o.Paths, "default"
 	if o.Traffic {
 		dir = "shop"
@@ -26,7 +26,7 @@ func readFiles(o Options) (files []manifests.File, notes []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	files, made := manifests.Complete(own, defaults)
+	files, generated := manifests.Complete(own, defaults)
 	if len(top) > 0 && len(top) < len(own) {
 		// A subdirectory may hold files that are not meant for the demo, such as
 		// older versions of the same objects.
@@ -35,14 +35,14 @@ func readFiles(o Options) (files []manifests.File, notes []string, err error) {
 			err = fmt.Errorf("%s is defined more than once", mesh.Redefined)
 		}
 		if err != nil {
-			alone, madeAlone := manifests.Complete(top, defaults)
-			if _, other := manifests.Load(alone); other == nil {
-				files, made = alone, madeAlone
+			topOnly, generatedTopOnly := manifests.Complete(top, defaults)
+			if _, other := manifests.Load(topOnly); other == nil {
+				files, generated = topOnly, generatedTopOnly
 				notes = append(notes, fmt.Sprintf("ignoring subdirectories because including them causes an error:\n%v", err))
 			}
 		}
 	}
-	for _, m := range made {
+	for _, m := range generated {
 		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
 	return files, notes, nil
@@ -86,13 +86,13 @@ func readPaths(paths []string) (all, top []manifests.File, err error) {
 }
 
 func embeddedFiles(dir string) ([]manifests.File, error) {
-	entries, err := fs.ReadDir(embedded, dir)
+	entries, err := fs.ReadDir(embeddedManifests, dir)
 	if err != nil {
 		return nil, err
 	}
 	var out []manifests.File
 	for _, e := range entries {
-		b, err := embedded.ReadFile(path.Join(dir, e.Name()))
+		b, err := embeddedManifests.ReadFile(path.Join(dir, e.Name()))
 		if err != nil {
 			return nil, err
 		}

@@ -14,9 +14,9 @@ import (
 )
 
 // ask sends a request through a demo that runs on manifests of a user's.
-func ask(t *testing.T, s *stack, method, path string, header map[string]string) (status int, body string) {
+func sendRequest(t *testing.T, s *environment, method, path string, header map[string]string) (status int, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.entry.addr()+path, http.NoBody)
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.frontend.addr()+path, http.NoBody)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func ask(t *testing.T, s *stack, method, path string, header map[string]string) 
 	return resp.StatusCode, string(b)
 }
 
-func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes []string) {
+func startWithManifests(t *testing.T, o Options, files map[string]string) (s *environment, notes []string) {
 	t.Helper()
 	dir := t.TempDir()
 	o.Paths = []string{dir}
@@ -52,11 +52,11 @@ func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes 
 	if len(files) == 0 {
 		o.Paths = nil
 	}
-	all, notes, err := readFiles(o)
+	all, notes, err := readManifests(o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err = start(t.Context(), o, all); err != nil {
+	if s, err = startEnvironment(t.Context(), o, all); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
@@ -64,8 +64,8 @@ func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes 
 }
 
 // A policy of one's own is enough: whom it names is made up.
-func TestPolicyAlone(t *testing.T) {
-	s, notes := startOn(t, options(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
+func TestPolicyGeneratesServiceAndClient(t *testing.T) {
+	s, notes := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
@@ -82,15 +82,15 @@ spec:
 		method, as string
 		want       int
 	}{{"GET", "front", 200}, {"POST", "front", 403}, {"GET", "curl", 403}} {
-		if got, body := ask(t, s, c.method, "/", map[string]string{"x-demo-as": c.as}); got != c.want {
+		if got, body := sendRequest(t, s, c.method, "/", map[string]string{"x-demo-as": c.as}); got != c.want {
 			t.Errorf("%s as %s: %d %s, want %d", c.method, c.as, got, body, c.want)
 		}
 	}
 }
 
 // Tokens are the demo's, whoever issues them in the mesh.
-func TestTokens(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+func TestClaimsHeaderSignsJWT(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: RequestAuthentication
 metadata: {name: users}
@@ -110,33 +110,33 @@ spec:
 		if claims != "" {
 			header["x-demo-claims"] = claims
 		}
-		if got, body := ask(t, s, "GET", "/hello", header); got != want {
+		if got, body := sendRequest(t, s, "GET", "/hello", header); got != want {
 			t.Errorf("%s: %d %s, want %d", claims, got, body, want)
 		}
 	}
 }
 
-func TestBackendOfOnesOwn(t *testing.T) {
+func TestUserBackend(t *testing.T) {
 	mine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "mine") }))
 	defer mine.Close()
-	o := options(&bytes.Buffer{})
+	o := testOptions(&bytes.Buffer{})
 	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
-	s, _ := startOn(t, o, map[string]string{"service.yaml": `
+	s, _ := startWithManifests(t, o, map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service
 metadata: {name: wrong}
 spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 81}]}
 `})
-	if status, body := ask(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 || body != "mine" {
+	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 || body != "mine" {
 		t.Errorf("%d %s", status, body)
 	}
-	if status, body := ask(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
+	if status, body := sendRequest(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
 		t.Errorf("a targetPort that no container has: %d %s, want 503 as in a cluster", status, body)
 	}
 }
 
 // What a subfolder holds may have nothing to do with the demo.
-func TestSubfolderThatDoesNotFit(t *testing.T) {
+func TestConflictingSubdirectoryIsIgnored(t *testing.T) {
 	dir := t.TempDir()
 	if err := Init(dir); err != nil {
 		t.Fatal(err)
@@ -154,7 +154,7 @@ func TestSubfolderThatDoesNotFit(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), bytes.ReplaceAll(text, []byte("5000"), []byte("80")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	files, notes, err := readFiles(Options{Paths: []string{dir}})
+	files, notes, err := readManifests(Options{Paths: []string{dir}})
 	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "is defined more than once") {
 		t.Errorf("%v, %d files, %q", err, len(files), notes)
 	}
@@ -162,7 +162,7 @@ func TestSubfolderThatDoesNotFit(t *testing.T) {
 
 // A VirtualService alone finds the demo's services, and its subsets their pods.
 func TestVirtualService(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"routes.yaml": `
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"routes.yaml": `
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata: {name: versions}
@@ -190,7 +190,7 @@ spec:
 		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
 	} {
 		for range 3 { // not by luck
-			if status, body := ask(t, s, "GET", c.path, map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status || !strings.Contains(body, c.want) {
+			if status, body := sendRequest(t, s, "GET", c.path, map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status || !strings.Contains(body, c.want) {
 				t.Errorf("%s, canary %q: %d %s; want %d %s", c.path, c.canary, status, body, c.status, c.want)
 			}
 		}
@@ -198,8 +198,8 @@ spec:
 }
 
 // A port that speaks TLS is bytes to the waypoint, and policy by identity holds for it.
-func TestPortWithTLS(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"service.yaml": `
+func TestTLSPortIsProxiedAsTCP(t *testing.T) {
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"service.yaml": `
 apiVersion: v1
 kind: Service
 metadata: {name: secure}
@@ -212,17 +212,17 @@ spec:
   targetRefs: [{kind: Service, group: "", name: secure}]
   rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/admin]}}]}]
 `})
-	if status, body := ask(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 || !strings.Contains(body, "Hello version") {
+	if status, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 || !strings.Contains(body, "Hello version") {
 		t.Errorf("%d %s", status, body)
 	}
-	if status, body := ask(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer
+	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer
 		t.Errorf("%d %s", status, body)
 	}
 }
 
 // Repeated -f flags add up, even if two files have the same name, and a file
 // that is covered twice is read once.
-func TestSeveralPaths(t *testing.T) {
+func TestMultipleManifestPaths(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir()}
 	for i, name := range []string{"first", "second"} {
 		policy := "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\n" +
@@ -231,7 +231,7 @@ func TestSeveralPaths(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	files, _, err := readFiles(Options{Paths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]}})
+	files, _, err := readManifests(Options{Paths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]}})
 	if err != nil {
 		t.Fatal(err)
 	}

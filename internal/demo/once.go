@@ -18,22 +18,22 @@ import (
 var ErrUnexpected = errors.New("some responses were not as expected")
 
 // result is what came of a probe.
-type result struct {
-	step string
+type probeResult struct {
+	stepTitle string
 	probe
-	status  int
-	body    string
-	policy  string // as the waypoint logged it
-	problem string // "" when all is as expected
+	status   int
+	body     string
+	details  string // as the waypoint logged it
+	mismatch string // "" when all is as expected
 }
 
 // Once starts the demo, makes the requests of the table, prints what came, and ends. Any answer but the expected one is
 // ErrUnexpected.
 func Once(ctx context.Context, o Options) error {
-	return once(ctx, o, scenario)
+	return runScenario(ctx, o, scenario)
 }
 
-func once(ctx context.Context, o Options, scenario []step) error {
+func runScenario(ctx context.Context, o Options, scenario []scenarioStep) error {
 	if len(o.Paths) > 0 {
 		return errors.New("--once runs a built-in scenario and cannot be used with -f")
 	}
@@ -42,42 +42,42 @@ func once(ctx context.Context, o Options, scenario []step) error {
 		return err
 	}
 	began := time.Now()
-	s, err := start(ctx, o, base)
+	s, err := startEnvironment(ctx, o, base)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n", time.Since(began).Round(time.Millisecond))
-	var results []*result
-	byID := map[string]*result{}
-	seen := s.lines.watch()
+	var results []*probeResult
+	byID := map[string]*probeResult{}
+	seen := s.requestLog.watch()
 	for _, st := range scenario {
-		files, err := st.files(base)
+		files, err := st.manifestFiles(base)
 		if err != nil {
 			return err
 		}
-		if err := s.apply(ctx, files); err != nil {
+		if err := s.applyManifests(ctx, files); err != nil {
 			return fmt.Errorf("step %q: %w", st.title, err)
 		}
 		for _, p := range st.probes {
-			r := &result{step: st.title, probe: p}
-			id := newID()
-			byID[sameID(id)] = r
+			r := &probeResult{stepTitle: st.title, probe: p}
+			id := newRequestID()
+			byID[requestIDKey(id)] = r
 			results = append(results, r)
-			if err := s.probe(ctx, r, id); err != nil {
-				r.problem = err.Error()
+			if err := s.sendProbe(ctx, r, id); err != nil {
+				r.mismatch = err.Error()
 			}
 		}
 	}
-	collect(ctx, seen, byID)
+	collectLogDetails(ctx, seen, byID)
 	bad := 0
 	for _, r := range results {
-		if r.check(); r.problem != "" {
+		if r.check(); r.mismatch != "" {
 			bad++
 		}
 	}
 	printTable(o.Out, results)
-	if err := s.awaitSpans(o.Out); err != nil {
+	if err := s.waitForSpans(o.Out); err != nil {
 		return err
 	}
 	fmt.Fprintf(o.Out, "%d of %d as expected\n", len(results)-bad, len(results))
@@ -85,15 +85,15 @@ func once(ctx context.Context, o Options, scenario []step) error {
 		fmt.Fprintf(o.Out, "waypoint log: %s\n", s.logFile)
 		return ErrUnexpected
 	}
-	s.dropLog()
+	s.removeLogFile()
 	return nil
 }
 
 // files are the default manifests without the step's omissions and with its additions.
-func (st *step) files(base []manifests.File) ([]manifests.File, error) {
+func (st *scenarioStep) manifestFiles(base []manifests.File) ([]manifests.File, error) {
 	var out []manifests.File
 	for _, f := range base {
-		if f.Name != st.without {
+		if f.Name != st.omittedFile {
 			out = append(out, f)
 		}
 	}
@@ -101,7 +101,7 @@ func (st *step) files(base []manifests.File) ([]manifests.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, name := range st.with {
+	for _, name := range st.extraFiles {
 		found := false
 		for _, f := range extra {
 			if f.Name == name {
@@ -119,21 +119,21 @@ func (st *step) files(base []manifests.File) ([]manifests.File, error) {
 const probeTimeout = 10 * time.Second
 
 // probe makes a request at the way in, as curl would, until each of the instances that are wanted has answered.
-func (s *stack) probe(ctx context.Context, r *result, id string) error {
+func (s *environment) sendProbe(ctx context.Context, r *probeResult, id string) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	c := &http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	defer c.CloseIdleConnections()
 	// Load balancing may take any endpoint: whoever wants an answer of one version asks until it is that one's turn.
 	for try := 0; ; try++ {
-		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.entry.addr()+r.path, strings.NewReader(""))
+		req, err := http.NewRequestWithContext(ctx, r.method, "http://"+s.frontend.addr()+r.path, strings.NewReader(""))
 		if err != nil {
 			return err
 		}
 		req.Header.Set("X-Request-Id", id)
-		req.Header.Set(toHeader, "helloworld:5000")
-		if r.as != "" {
-			req.Header.Set(asHeader, r.as)
+		req.Header.Set(serviceHeader, "helloworld:5000")
+		if r.client != "" {
+			req.Header.Set(clientHeader, r.client)
 		}
 		for name, v := range r.header {
 			req.Header.Set(name, v)
@@ -151,21 +151,21 @@ func (s *stack) probe(ctx context.Context, r *result, id string) error {
 		if loc := resp.Header.Get("Location"); loc != "" {
 			r.body = "Location: " + loc
 		}
-		if !r.anyOf || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
+		if !r.loadBalanced || strings.Contains(r.body, r.wantBody) || r.status != r.wantStatus || try == 50 {
 			return nil
 		}
 	}
 }
 
 // collect waits for the access log's lines about the probes.
-func collect(ctx context.Context, seen chan *exchange, byID map[string]*result) {
+func collectLogDetails(ctx context.Context, seen chan *requestRecord, byID map[string]*probeResult) {
 	timeout := time.After(3 * time.Second) // the log is written every second
 	missing := len(byID)
 	for missing > 0 {
 		select {
 		case x := <-seen:
-			if r := byID[sameID(x.id)]; r != nil && r.policy == "" {
-				r.policy = x.log.Details
+			if r := byID[requestIDKey(x.requestID)]; r != nil && r.details == "" {
+				r.details = x.logEntry.Details
 				missing--
 			}
 		case <-timeout:
@@ -177,58 +177,58 @@ func collect(ctx context.Context, seen chan *exchange, byID map[string]*result) 
 }
 
 // check compares with what the table wants.
-func (r *result) check() {
+func (r *probeResult) check() {
 	switch {
-	case r.problem != "":
+	case r.mismatch != "":
 	case r.status != r.wantStatus:
-		r.problem = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
+		r.mismatch = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
 	case r.method != http.MethodHead && !strings.Contains(r.body, r.wantBody):
-		r.problem = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
-	case r.policy != r.wantDetails:
-		r.problem = fmt.Sprintf("got details %q, expected %q", r.policy, r.wantDetails)
+		r.mismatch = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
+	case r.details != r.wantDetails:
+		r.mismatch = fmt.Sprintf("got details %q, expected %q", r.details, r.wantDetails)
 	}
 }
 
-func printTable(out io.Writer, results []*result) {
+func printTable(out io.Writer, results []*probeResult) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "  request\tclient\texpected\tgot\tdecided by\t\n")
 	last := ""
 	for _, r := range results {
-		if r.step != last {
-			fmt.Fprintf(w, "%s\t\t\t\t\t\n", r.step)
-			last = r.step
+		if r.stepTitle != last {
+			fmt.Fprintf(w, "%s\t\t\t\t\t\n", r.stepTitle)
+			last = r.stepTitle
 		}
 		name := r.method + " " + r.path
 		for k, v := range r.header {
 			name += fmt.Sprintf(" (%s: %s)", k, v)
 		}
-		verdict := "ok"
-		if r.problem != "" {
-			verdict = "UNEXPECTED: " + r.problem
+		outcome := "ok"
+		if r.mismatch != "" {
+			outcome = "UNEXPECTED: " + r.mismatch
 		}
-		who := r.as
-		if who == "" {
-			who = defaultCaller
+		clientName := r.client
+		if clientName == "" {
+			clientName = defaultClientAccount
 		}
 		want := r.wantBody
 		if r.method == http.MethodHead {
 			want = "" // HEAD has no body
 		}
-		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, who, r.wantStatus, brief(want), r.status, brief(r.body), r.policy, verdict)
+		fmt.Fprintf(w, "  %s\t%s\t%d %s\t%d %s\t%s\t%s\n", name, clientName, r.wantStatus, shortBody(want), r.status, shortBody(r.body), r.details, outcome)
 	}
 	_ = w.Flush() // a table that cannot be printed is not the demo's failure
 }
 
-func brief(s string) string {
+func shortBody(s string) string {
 	s, _, _ = strings.Cut(s, "\n")
 	s, _, _ = strings.Cut(s, ", instance")
 	return strings.TrimPrefix(s, "Hello version: ")
 }
 
 // awaitSpans waits for the collector to have got a trace.
-func (s *stack) awaitSpans(out io.Writer) error {
+func (s *environment) waitForSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
-		if n, name := s.spans.received(); n > 0 {
+		if n, name := s.collector.received(); n > 0 {
 			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)
 			return nil
 		}

@@ -7,26 +7,26 @@ import (
 
 // Run starts the demo and serves until ctx ends: it prints a line for each request and takes changes of the manifests.
 func Run(ctx context.Context, o Options) error {
-	files, notes, err := readFiles(o)
+	files, notes, err := readManifests(o)
 	if err != nil {
 		return err
 	}
-	s, err := start(ctx, o, files)
+	s, err := startEnvironment(ctx, o, files)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
 	changed := make(chan struct{}, 1)
 	for _, path := range o.Paths {
-		stop, err := watch(path, changed)
+		stop, err := watchManifests(path, changed)
 		if err != nil {
 			return err
 		}
 		defer stop()
 	}
-	seen := s.lines.watch()
-	s.greet(o.Out) // only now: a script may act on it at once
-	s.say(notes)
+	seen := s.requestLog.watch()
+	s.printBanner(o.Out) // only now: a script may act on it at once
+	s.printNotes(notes)
 	if o.Traffic {
 		defer s.startTraffic(ctx)()
 	}
@@ -36,11 +36,11 @@ func Run(ctx context.Context, o Options) error {
 			fmt.Fprintln(o.Out)
 			return nil
 		case x := <-seen:
-			why := ""
+			explanation := ""
 			if x.err == nil {
-				why = explain(x)
+				explanation = explainDecision(x)
 			}
-			fmt.Fprint(o.Out, x.text(why))
+			fmt.Fprint(o.Out, x.format(explanation))
 		case <-changed:
 			s.reload(ctx)
 		}
@@ -48,26 +48,26 @@ func Run(ctx context.Context, o Options) error {
 }
 
 // reload takes the manifests as they are now. What is wrong with them is printed, and the former ones stay in force.
-func (s *stack) reload(ctx context.Context) {
-	files, notes, err := readFiles(s.o)
+func (s *environment) reload(ctx context.Context) {
+	files, notes, err := readManifests(s.opts)
 	if err == nil {
-		err = s.apply(ctx, files)
+		err = s.applyManifests(ctx, files)
 	}
 	if err != nil {
-		fmt.Fprintf(s.o.Out, "failed to reload the manifests; the previous configuration stays in effect:\n%v\n", err)
+		fmt.Fprintf(s.opts.Out, "failed to reload the manifests; the previous configuration stays in effect:\n%v\n", err)
 		return
 	}
 	m := s.mesh.Load()
-	s.say(notes)
-	fmt.Fprintf(s.o.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
+	s.printNotes(notes)
+	fmt.Fprintf(s.opts.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
 }
 
 // This prints notes, followed by the warnings about the current manifests.
-func (s *stack) say(notes []string) {
+func (s *environment) printNotes(notes []string) {
 	for _, n := range notes {
-		fmt.Fprintln(s.o.Out, "note:", n)
+		fmt.Fprintln(s.opts.Out, "note:", n)
 	}
 	for _, w := range s.mesh.Load().Warnings {
-		fmt.Fprintln(s.o.Out, "warning:", w)
+		fmt.Fprintln(s.opts.Out, "warning:", w)
 	}
 }

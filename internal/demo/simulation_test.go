@@ -29,9 +29,9 @@ spec:
 // TestZtunnelEnforcesSelectorPolicies verifies that a selector policy sees the
 // waypoint's identity, and that a change also applies to open tunnels.
 func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": selectorPolicy("waypoint")})
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": selectorPolicy("waypoint")})
 	for range 10 { // opens tunnels to both pods
-		if status, body := ask(t, s, "GET", "/hello", nil); status != 200 {
+		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 200 {
 			t.Fatalf("with the waypoint allowed: %d %s", status, body)
 		}
 	}
@@ -40,10 +40,10 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 	}
 
 	own := []manifests.File{{Name: "policy.yaml", Data: []byte(selectorPolicy("curl"))}}
-	files, _ := manifests.Complete(own, mustEmbedded(t))
-	testutil.NoError(t, s.apply(t.Context(), files))
+	files, _ := manifests.Complete(own, mustDefaultManifests(t))
+	testutil.NoError(t, s.applyManifests(t.Context(), files))
 	for range 10 {
-		if status, body := ask(t, s, "GET", "/hello", nil); status != 503 {
+		if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 503 {
 			t.Fatalf("with only the client allowed: %d %s", status, body)
 		}
 	}
@@ -53,7 +53,7 @@ func TestZtunnelEnforcesSelectorPolicies(t *testing.T) {
 }
 
 func TestAnyServiceAccountCanCall(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"policy.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: web}
@@ -62,7 +62,7 @@ spec:
   rules: [{from: [{source: {principals: ["cluster.local/ns/web/*"]}}]}]
 `})
 	for account, want := range map[string]int{"web/front": 200, "web/other": 200, "shop/front": 403, "front": 403, "web/../x": 400, "Web/x": 400} {
-		if got, body := ask(t, s, "GET", "/hello", map[string]string{"x-demo-as": account}); got != want {
+		if got, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-demo-as": account}); got != want {
 			t.Errorf("as %s: %d %s, want %d", account, got, body, want)
 		}
 	}
@@ -102,13 +102,13 @@ spec:
 				w.WriteHeader(http.StatusBadGateway)
 			}))
 			t.Cleanup(backend.Close)
-			o := options(&bytes.Buffer{})
+			o := testOptions(&bytes.Buffer{})
 			o.Backends = map[string]string{"helloworld": backend.Listener.Addr().String()}
-			s, _ := startOn(t, o, map[string]string{"route.yaml": manifest})
-			if status, _ := ask(t, s, "GET", "/", nil); status != 502 || attempts.Load() != 4 {
+			s, _ := startWithManifests(t, o, map[string]string{"route.yaml": manifest})
+			if status, _ := sendRequest(t, s, "GET", "/", nil); status != 502 || attempts.Load() != 4 {
 				t.Errorf("status %d after %d attempts, want 502 after 4", status, attempts.Load())
 			}
-			if status, _ := ask(t, s, "GET", "/hang", nil); status != 504 {
+			if status, _ := sendRequest(t, s, "GET", "/hang", nil); status != 504 {
 				t.Errorf("status %d, want 504", status)
 			}
 		})
@@ -130,10 +130,10 @@ spec:
 `
 	// changes counts how often consecutive requests reach different pods.
 	for balancer, want := range map[string]int{"{simple: ROUND_ROBIN}": 19, "{consistentHash: {httpHeaderName: x-user}}": 0} {
-		s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"rule.yaml": fmt.Sprintf(rule, balancer)})
+		s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"rule.yaml": fmt.Sprintf(rule, balancer)})
 		changes, previous := -1, ""
 		for range 20 {
-			if _, body := ask(t, s, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
+			if _, body := sendRequest(t, s, "GET", "/hello", map[string]string{"x-user": "a"}); body != previous {
 				changes, previous = changes+1, body
 			}
 		}
@@ -144,7 +144,7 @@ spec:
 }
 
 func TestLuaTrafficExtension(t *testing.T) {
-	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"lua.yaml": `
+	s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), map[string]string{"lua.yaml": `
 apiVersion: extensions.istio.io/v1alpha1
 kind: TrafficExtension
 metadata: {name: teapot}
@@ -152,15 +152,15 @@ spec:
   targetRefs: [{kind: Service, group: "", name: helloworld}]
   lua: {inlineCode: 'function envoy_on_request(h) h:respond({[":status"] = "418"}, "tea") end'}
 `})
-	if status, body := ask(t, s, "GET", "/hello", nil); status != 418 {
+	if status, body := sendRequest(t, s, "GET", "/hello", nil); status != 418 {
 		t.Errorf("%d %s, want 418", status, body)
 	}
 }
 
 func TestGeneratedTrafficHasDenialsAndFailures(t *testing.T) {
-	o := options(&bytes.Buffer{})
+	o := testOptions(&bytes.Buffer{})
 	o.Traffic = true
-	s, _ := startOn(t, o, nil)
+	s, _ := startWithManifests(t, o, nil)
 	if warnings := s.mesh.Load().Warnings; len(warnings) > 0 {
 		t.Errorf("unexpected warnings: %q", warnings)
 	}

@@ -15,22 +15,22 @@ import (
 )
 
 // Whoever asks while the demo starts waits for the answer, and does no harm.
-func TestAskedWhileItStarts(t *testing.T) {
+func TestRequestDuringStartupWaits(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := options(&bytes.Buffer{})
+	o := testOptions(&bytes.Buffer{})
 	o.Listen = l.Addr().String()
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	files, _, err := readFiles(Options{})
+	files, _, err := readManifests(Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 5 {
-		answered := make(chan error, 1)
+		responded := make(chan error, 1)
 		go func() {
 			for end := time.Now().Add(20 * time.Second); ; {
 				resp, err := http.Get("http://" + o.Listen + "/hello")
@@ -39,42 +39,42 @@ func TestAskedWhileItStarts(t *testing.T) {
 					if resp.StatusCode != http.StatusOK {
 						err = fmt.Errorf("the first answer is %s", resp.Status)
 					}
-					answered <- err
+					responded <- err
 					return
 				}
 				if time.Now().After(end) { // until then nobody listens
-					answered <- err
+					responded <- err
 					return
 				}
 			}
 		}()
-		s, err := start(t.Context(), o, files)
+		s, err := startEnvironment(t.Context(), o, files)
 		if err != nil {
 			t.Fatal(err)
 		}
-		seen := s.lines.watch()
-		if err := <-answered; err != nil {
+		seen := s.requestLog.watch()
+		if err := <-responded; err != nil {
 			t.Error(err)
 		}
-		ask(t, s, "GET", "/hello", nil)
-		if why := explain(<-seen); !strings.Contains(why, "allowed by") {
-			t.Errorf("it is explained by %q", why)
+		sendRequest(t, s, "GET", "/hello", nil)
+		if explanation := explainDecision(<-seen); !strings.Contains(explanation, "allowed by") {
+			t.Errorf("it is explained by %q", explanation)
 		}
 		s.Close()
 	}
 }
 
 // fromPages are the manifests that a page has its readers save.
-var fromPages = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
+var savedManifestPattern = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
 
 // Manifests are taken as they are for a cluster, and the greeting shows requests that they answer as it says.
-func TestManifestsOfACluster(t *testing.T) {
-	page, err := os.ReadFile(root + "docs/getting-started/kubernetes.md")
+func TestBannerExamplesForClusterManifests(t *testing.T) {
+	page, err := os.ReadFile(repoRoot + "docs/getting-started/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	started := map[string]string{}
-	for _, m := range fromPages.FindAllStringSubmatch(string(page), -1) {
+	for _, m := range savedManifestPattern.FindAllStringSubmatch(string(page), -1) {
 		started[m[1]] = m[2]
 	}
 	// The page binds the waypoint with kubectl, so the demo supplies its own.
@@ -114,9 +114,9 @@ spec:
 `}, []string{"allowed +curl http://[^ ]*/api"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := startOn(t, options(&bytes.Buffer{}), c.files)
+			s, _ := startWithManifests(t, testOptions(&bytes.Buffer{}), c.files)
 			var out bytes.Buffer
-			s.greet(&out)
+			s.printBanner(&out)
 			for _, want := range c.want {
 				if !regexp.MustCompile(want).MatchString(out.String()) {
 					t.Errorf("the greeting has no %q", want)
@@ -129,8 +129,8 @@ spec:
 				if m[1] == "denied" {
 					want = http.StatusForbidden
 				}
-				method, path, header := typed(m[2], s.entry.addr())
-				if got, body := ask(t, s, method, path, header); got != want {
+				method, path, header := parseCurlArgs(m[2], s.frontend.addr())
+				if got, body := sendRequest(t, s, method, path, header); got != want {
 					t.Errorf("curl %s: %d %s, want %d", m[2], got, body, want)
 				}
 			}
@@ -142,7 +142,7 @@ spec:
 }
 
 // typed reads what follows curl on a line.
-func typed(line, address string) (method, path string, header map[string]string) {
+func parseCurlArgs(line, address string) (method, path string, header map[string]string) {
 	method, header = http.MethodGet, map[string]string{}
 	words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
 	for i := 0; i < len(words); i++ {
@@ -163,18 +163,18 @@ func typed(line, address string) (method, path string, header map[string]string)
 }
 
 // Of the user's Services, and not the demo's, is the one that is asked when none is named.
-func TestFirstServiceIsTheUsers(t *testing.T) {
-	files, _ := manifests.Complete([]manifests.File{{Name: "own.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n")}}, mustEmbedded(t))
+func TestDefaultDestinationPrefersUserService(t *testing.T) {
+	files, _ := manifests.Complete([]manifests.File{{Name: "own.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n")}}, mustDefaultManifests(t))
 	mesh, err := manifests.Load(files)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, _, err := destination(mesh, ""); err != nil || s.Name != "zoo" {
+	if s, _, err := findDestination(mesh, ""); err != nil || s.Name != "zoo" {
 		t.Errorf("%v %v", s, err)
 	}
 }
 
-func mustEmbedded(t *testing.T) []manifests.File {
+func mustDefaultManifests(t *testing.T) []manifests.File {
 	t.Helper()
 	files, err := embeddedFiles("default")
 	if err != nil {

@@ -54,8 +54,8 @@ func trafficPlan(m *manifests.Mesh) []generatedCall {
 
 // startTraffic generates requests until ctx is done or stop is called. The
 // requests are not printed.
-func (s *stack) startTraffic(ctx context.Context) (stop func()) {
-	fmt.Fprintf(s.o.Out, "sending %d generated requests per second; open the UI to see them\n", time.Second/trafficInterval)
+func (s *environment) startTraffic(ctx context.Context) (stop func()) {
+	fmt.Fprintf(s.opts.Out, "sending %d generated requests per second; open the UI to see them\n", time.Second/trafficInterval)
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -93,12 +93,12 @@ func pickCall(plan []generatedCall) (picked generatedCall, ok bool) {
 
 // sendGenerated sends one request and discards the result, which the waypoint's
 // telemetry shows.
-func (s *stack) sendGenerated(ctx context.Context, mesh *manifests.Mesh, call generatedCall) {
-	client, err := caller(mesh, call.client)
+func (s *environment) sendGenerated(ctx context.Context, mesh *manifests.Mesh, call generatedCall) {
+	client, err := findClientPod(mesh, call.client)
 	if err != nil {
 		return
 	}
-	service, port, err := destination(mesh, call.service)
+	service, port, err := findDestination(mesh, call.service)
 	if err != nil {
 		return // the user's manifests removed the Service from the waypoint
 	}
@@ -110,7 +110,7 @@ func (s *stack) sendGenerated(ctx context.Context, mesh *manifests.Mesh, call ge
 		return
 	}
 	request.Host = service.Name
-	if response, err := s.entry.transport(client, false).RoundTrip(request); err == nil {
+	if response, err := s.frontend.transportFor(client, false).RoundTrip(request); err == nil {
 		_, _ = io.Copy(io.Discard, response.Body)
 		_ = response.Body.Close()
 	}

@@ -15,15 +15,15 @@ import (
 )
 
 // quiet is how long no file may have changed before the manifests are read: editors write in several steps.
-const quiet = 100 * time.Millisecond
+const reloadDebounce = 100 * time.Millisecond
 
 // watch tells changed when a manifest has changed: a file, or those of a folder with its subfolders.
-func watch(root string, changed chan<- struct{}) (stop func(), err error) {
+func watchManifests(root string, changed chan<- struct{}) (stop func(), err error) {
 	w, err := fsnotify.NewWatcher()
 	if err != nil {
 		return nil, fmt.Errorf("watching %s: %w", root, err)
 	}
-	if err := follow(w, root); err != nil {
+	if err := addWatches(w, root); err != nil {
 		_ = w.Close()
 		return nil, fmt.Errorf("watching %s: %w", root, err)
 	}
@@ -36,17 +36,17 @@ func watch(root string, changed chan<- struct{}) (stop func(), err error) {
 					return
 				}
 				if e.Has(fsnotify.Create) {
-					_ = follow(w, e.Name) // if it is a folder; one that has gone again needs no watching
+					_ = addWatches(w, e.Name) // if it is a folder; one that has gone again needs no watching
 				}
 				// A mounted ConfigMap changes by a symbolic link that is no manifest by its name.
 				if manifests.IsManifest(e.Name) || e.Has(fsnotify.Create|fsnotify.Rename) {
-					timer = time.After(quiet)
+					timer = time.After(reloadDebounce)
 				}
 			case _, ok := <-w.Errors:
 				if !ok {
 					return
 				}
-				timer = time.After(quiet) // events may be lost: look
+				timer = time.After(reloadDebounce) // events may be lost: look
 			case <-timer:
 				timer = nil
 				select {
@@ -60,7 +60,7 @@ func watch(root string, changed chan<- struct{}) (stop func(), err error) {
 }
 
 // follow watches a folder with its subfolders. Of a file it watches the folder: editors put another one in its place.
-func follow(w *fsnotify.Watcher, root string) error {
+func addWatches(w *fsnotify.Watcher, root string) error {
 	if info, err := os.Stat(root); err != nil || !info.IsDir() {
 		return errors.Join(err, w.Add(filepath.Dir(root)))
 	}

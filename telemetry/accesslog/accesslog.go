@@ -28,13 +28,13 @@ const defaultFormat = "[%START_TIME%] \"%REQ(:METHOD)% %REQ(X-ENVOY-ORIGINAL-PAT
 // Logs is the compiled list of loggers of one place. It is immutable and may be used by any number of goroutines; nil logs
 // nothing.
 type Logs struct {
-	entries []entry
+	loggers []filteredSink
 	wanted  telemetry.Details
 }
 
-type entry struct {
+type filteredSink struct {
 	filter filter // nil: everything
-	to     sink
+	sink   sink
 }
 
 // sink takes records. It keeps nothing of them and does not block.
@@ -54,7 +54,7 @@ type Outputs struct {
 // Compile translates a list of access_log entries. unhonoured names what has no effect, each beginning with its place in the list. Where
 // Envoy refuses the listener, for a malformed filter or a file that cannot be opened, that logger logs nothing: a line that is missing, and
 // reported, is better than no traffic.
-func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unhonoured []string) {
+func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs *Logs, unsupported []string) {
 	logs = &Logs{}
 	o.Partial, o.Want = true, func(d telemetry.Details) { logs.wanted |= d }
 	if o.CEL == nil {
@@ -62,7 +62,7 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 	}
 	for i, l := range list {
 		where := fmt.Sprintf("access_log[%d] %s", i, l.GetName())
-		report := func(f string, args ...any) { unhonoured = append(unhonoured, where+": "+fmt.Sprintf(f, args...)) }
+		report := func(f string, args ...any) { unsupported = append(unsupported, where+": "+fmt.Sprintf(f, args...)) }
 		o.Report = func(note string) { report("log_format: %s", note) }
 
 		to, err := compileSink(l, out, o, report)
@@ -79,46 +79,46 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 			report("filter: %v; this access log is disabled", err)
 			continue
 		}
-		logs.entries = append(logs.entries, entry{f, to})
+		logs.loggers = append(logs.loggers, filteredSink{f, to})
 	}
-	return logs, unhonoured
+	return logs, unsupported
 }
 
 // compileSink reads the logger itself; nil for a type that is not supported.
 func compileSink(l *accesslogv3.AccessLog, out Outputs, o format.Options, report func(string, ...any)) (sink, error) {
 	config := l.GetTypedConfig()
-	read := func(m proto.Message) bool { return config.MessageIs(m) }
+	isType := func(m proto.Message) bool { return config.MessageIs(m) }
 	file, stdout, stderr := &filev3.FileAccessLog{}, &streamv3.StdoutAccessLog{}, &streamv3.StderrAccessLog{}
 	http, tcp, otel := &grpcv3.HttpGrpcAccessLogConfig{}, &grpcv3.TcpGrpcAccessLogConfig{}, &otelv3.OpenTelemetryAccessLogConfig{}
 	switch {
-	case read(file):
-		return unpacked(config, file, func() (sink, error) {
-			line, err := fileFormat(file, o)
-			return out.fileSink(file.GetPath(), line, err)
+	case isType(file):
+		return unmarshalAndCompile(config, file, func() (sink, error) {
+			line, err := compileFileFormat(file, o)
+			return out.newLineSink(file.GetPath(), line, err)
 		})
-	case read(stdout):
-		return unpacked(config, stdout, func() (sink, error) {
-			line, err := logFormat(stdout.GetLogFormat(), o)
-			return out.fileSink("/dev/stdout", line, err)
+	case isType(stdout):
+		return unmarshalAndCompile(config, stdout, func() (sink, error) {
+			line, err := compileLogFormat(stdout.GetLogFormat(), o)
+			return out.newLineSink("/dev/stdout", line, err)
 		})
-	case read(stderr):
-		return unpacked(config, stderr, func() (sink, error) {
-			line, err := logFormat(stderr.GetLogFormat(), o)
-			return out.fileSink("/dev/stderr", line, err)
+	case isType(stderr):
+		return unmarshalAndCompile(config, stderr, func() (sink, error) {
+			line, err := compileLogFormat(stderr.GetLogFormat(), o)
+			return out.newLineSink("/dev/stderr", line, err)
 		})
-	case read(http):
-		return unpacked(config, http, func() (sink, error) { return out.Services.als(http, false, o, report) })
-	case read(tcp):
-		return unpacked(config, tcp, func() (sink, error) {
-			return out.Services.als(&grpcv3.HttpGrpcAccessLogConfig{CommonConfig: tcp.GetCommonConfig()}, true, o, report)
+	case isType(http):
+		return unmarshalAndCompile(config, http, func() (sink, error) { return out.Services.compileALSSink(http, false, o, report) })
+	case isType(tcp):
+		return unmarshalAndCompile(config, tcp, func() (sink, error) {
+			return out.Services.compileALSSink(&grpcv3.HttpGrpcAccessLogConfig{CommonConfig: tcp.GetCommonConfig()}, true, o, report)
 		})
-	case read(otel):
-		return unpacked(config, otel, func() (sink, error) { return out.Services.otlp(otel, o, report) })
+	case isType(otel):
+		return unmarshalAndCompile(config, otel, func() (sink, error) { return out.Services.compileOTLPSink(otel, o, report) })
 	}
 	return nil, nil
 }
 
-func unpacked(config *anypb.Any, m proto.Message, compile func() (sink, error)) (sink, error) {
+func unmarshalAndCompile(config *anypb.Any, m proto.Message, compile func() (sink, error)) (sink, error) {
 	if err := config.UnmarshalTo(m); err != nil {
 		return nil, err
 	}
@@ -126,52 +126,52 @@ func unpacked(config *anypb.Any, m proto.Message, compile func() (sink, error)) 
 }
 
 // lines writes to a file.
-type lines struct {
-	line format.Line
-	file *File
+type lineSink struct {
+	lineFormat format.Line
+	file       *File
 }
 
-func (o *Outputs) fileSink(path string, line format.Line, err error) (sink, error) {
+func (o *Outputs) newLineSink(path string, line format.Line, err error) (sink, error) {
 	if err != nil {
 		return nil, err
 	}
 	if o.Reasons {
-		line = withReason{line}
+		line = lineWithDenialReason{line}
 	}
 	file, err := o.Files.Open(path)
 	if err != nil {
 		return nil, fmt.Errorf("path: %w", err)
 	}
-	return &lines{line, file}, nil
+	return &lineSink{line, file}, nil
 }
 
-func (l *lines) log(r *telemetry.Record) {
-	b := buffers.Get().(*[]byte)
-	*b = l.line.Append((*b)[:0], r)
+func (l *lineSink) log(r *telemetry.Record) {
+	b := lineBufferPool.Get().(*[]byte)
+	*b = l.lineFormat.Append((*b)[:0], r)
 	l.file.write(*b)
 	if cap(*b) <= 64<<10 { // do not keep the odd giant
-		buffers.Put(b)
+		lineBufferPool.Put(b)
 	}
 }
 
 // fileFormat reads log_format or one of its three predecessors. The oldest JSON form (json_format) prints numbers as numbers
 // like the others; Envoy turns all its values into text.
-func fileFormat(c *filev3.FileAccessLog, o format.Options) (format.Line, error) {
+func compileFileFormat(c *filev3.FileAccessLog, o format.Options) (format.Line, error) {
 	var json *structpb.Struct
 	switch c.GetAccessLogFormat().(type) {
 	case *filev3.FileAccessLog_Format:
-		return logFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormat{TextFormat: c.GetFormat()}}, o) //nolint:staticcheck // deprecated, still legal
+		return compileLogFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormat{TextFormat: c.GetFormat()}}, o) //nolint:staticcheck // deprecated, still legal
 	case *filev3.FileAccessLog_JsonFormat:
 		json = c.GetJsonFormat() //nolint:staticcheck // deprecated, still legal
 	case *filev3.FileAccessLog_TypedJsonFormat:
 		json = c.GetTypedJsonFormat() //nolint:staticcheck // deprecated, still legal
 	default:
-		return logFormat(c.GetLogFormat(), o)
+		return compileLogFormat(c.GetLogFormat(), o)
 	}
-	return logFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: json}}, o)
+	return compileLogFormat(&corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: json}}, o)
 }
 
-func logFormat(f *corev3.SubstitutionFormatString, o format.Options) (format.Line, error) {
+func compileLogFormat(f *corev3.SubstitutionFormatString, o format.Options) (format.Line, error) {
 	if f.GetFormat() == nil {
 		o.OmitEmpty = f.GetOmitEmptyValues()
 		return format.Compile(defaultFormat, o)
@@ -183,19 +183,19 @@ func logFormat(f *corev3.SubstitutionFormatString, o format.Options) (format.Lin
 	return line, nil
 }
 
-var buffers = sync.Pool{New: func() any { b := make([]byte, 0, 1024); return &b }}
+var lineBufferPool = sync.Pool{New: func() any { b := make([]byte, 0, 1024); return &b }}
 
 // Log writes the record to each logger whose filter lets it pass. It does not block.
 func (l *Logs) Log(r *telemetry.Record) {
 	if l == nil {
 		return
 	}
-	for i := range l.entries {
-		e := &l.entries[i]
+	for i := range l.loggers {
+		e := &l.loggers[i]
 		if e.filter != nil && !e.filter(r) {
 			continue
 		}
-		e.to.log(r)
+		e.sink.log(r)
 	}
 }
 
@@ -208,4 +208,4 @@ func (l *Logs) Wanted() telemetry.Details {
 }
 
 // Empty tells whether nothing can be logged, so that a caller may spare itself the work of filling a record.
-func (l *Logs) Empty() bool { return l == nil || len(l.entries) == 0 }
+func (l *Logs) Empty() bool { return l == nil || len(l.loggers) == 0 }

@@ -22,7 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 )
 
-func parse(t *testing.T, src string) *accesslogv3.AccessLog {
+func parseAccessLog(t *testing.T, src string) *accesslogv3.AccessLog {
 	t.Helper()
 	l := &accesslogv3.AccessLog{}
 	if err := protojson.Unmarshal([]byte(src), l); err != nil {
@@ -31,32 +31,32 @@ func parse(t *testing.T, src string) *accesslogv3.AccessLog {
 	return l
 }
 
-func fileLog(path, fields string) string {
+func fileLoggerJSON(path, fields string) string {
 	return `{"name":"envoy.access_loggers.file",` + fields + `"typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
 	"path":"` + path + `","log_format":{"text_format_source":{"inline_string":"%RESPONSE_CODE% %REQ(:PATH)% %RESPONSE_FLAGS%\n"}}}}`
 }
 
-type safeBuffer struct {
+type syncBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (s *safeBuffer) Write(p []byte) (int, error) {
+func (s *syncBuffer) Write(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.b.Write(p)
 }
-func (s *safeBuffer) String() string { s.mu.Lock(); defer s.mu.Unlock(); return s.b.String() }
+func (s *syncBuffer) String() string { s.mu.Lock(); defer s.mu.Unlock(); return s.b.String() }
 
 // logged compiles one logger to stdout with the given filter and tells which of the paths of the records were written.
-func logged(t *testing.T, filter string, records ...telemetry.Record) (paths string, unhonoured []string) {
+func loggedPaths(t *testing.T, filter string, records ...telemetry.Record) (paths string, unsupported []string) {
 	t.Helper()
-	out := &safeBuffer{}
+	out := &syncBuffer{}
 	files := NewFiles(FileOptions{Stdout: out})
 	if filter != "" {
 		filter = `"filter":` + filter + `,`
 	}
-	logs, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, fileLog("/dev/stdout", filter))}, Outputs{Files: files}, format.Options{})
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", filter))}, Outputs{Files: files}, format.Options{})
 	for i := range records {
 		logs.Log(&records[i])
 	}
@@ -67,20 +67,20 @@ func logged(t *testing.T, filter string, records ...telemetry.Record) (paths str
 			got = append(got, f[1])
 		}
 	}
-	return strings.Join(got, " "), unhonoured
+	return strings.Join(got, " "), unsupported
 }
 
-type headers map[string]string
+type headerMap map[string]string
 
-func (h headers) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
 
 // Each filter, against the same five records.
-func TestFilters(t *testing.T) {
+func TestFiltersSelectRecords(t *testing.T) {
 	records := []telemetry.Record{
-		{Path: "/ok", ResponseCode: 200, Duration: telemetry.Took(time.Second), RequestHeaders: headers{"x-team": "blue"}},
+		{Path: "/ok", ResponseCode: 200, Duration: telemetry.Took(time.Second), RequestHeaders: headerMap{"x-team": "blue"}},
 		{Path: "/nr", ResponseCode: 404, Flags: telemetry.FlagsOf(telemetry.FlagNoRouteFound)},
 		{Path: "/uf", ResponseCode: 503, Flags: telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)},
-		{Path: "/hc", ResponseCode: 200, HealthCheck: true, RequestHeaders: headers{"x-team": "Blue-2"}},
+		{Path: "/hc", ResponseCode: 200, HealthCheck: true, RequestHeaders: headerMap{"x-team": "Blue-2"}},
 		{Path: "/grpc", ResponseCode: 200, GRPC: true, GRPCStatus: telemetry.GRPC(7)},
 	}
 	status := func(op, v string) string {
@@ -122,35 +122,35 @@ func TestFilters(t *testing.T) {
 		{"traceable", `{"traceable_filter":{}}`, "", ""},
 		{"header range", `{"header_filter":{"header":{"name":"x-team","range_match":{"start":1,"end":2}}}}`, "", ""},
 	} {
-		got, unhonoured := logged(t, c.filter, records...)
+		got, unsupported := loggedPaths(t, c.filter, records...)
 		if got != c.want {
 			t.Errorf("%s: logged %q, want %q", c.name, got, c.want)
 		}
-		if all := strings.Join(unhonoured, "\n"); c.report == "" && all != "" || !strings.Contains(all, c.report) {
+		if all := strings.Join(unsupported, "\n"); c.report == "" && all != "" || !strings.Contains(all, c.report) {
 			t.Errorf("%s: reported %q, want %q in it", c.name, all, c.report)
 		}
 	}
 }
 
 // What cannot be honoured is reported, by place and field, and traffic goes on.
-func TestReported(t *testing.T) {
+func TestCompileReportsUnsupportedConfig(t *testing.T) {
 	files := NewFiles(FileOptions{Stdout: io.Discard})
 	defer files.Close()
 	for _, c := range []struct{ log, want string }{
-		{strings.Replace(fileLog("/dev/stdout", ""), "RESPONSE_FLAGS", "NO_SUCH", 1), "access_log[0] envoy.access_loggers.file: log_format: operator %NO_SUCH%"},
-		{fileLog("/no/such/dir/log", ""), "access_log[0] envoy.access_loggers.file: path: "},
-		{fileLog("/dev/stdout", `"filter":{"response_flag_filter":{"flags":["XX"]}},`), "response_flag_filter.flags"},
-		{fileLog("/dev/stdout", `"filter":{"header_filter":{"header":{"name":"a","string_match":{"safe_regex":{"regex":"("}}}}},`), `header_filter "a"`},
+		{strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "NO_SUCH", 1), "access_log[0] envoy.access_loggers.file: log_format: operator %NO_SUCH%"},
+		{fileLoggerJSON("/no/such/dir/log", ""), "access_log[0] envoy.access_loggers.file: path: "},
+		{fileLoggerJSON("/dev/stdout", `"filter":{"response_flag_filter":{"flags":["XX"]}},`), "response_flag_filter.flags"},
+		{fileLoggerJSON("/dev/stdout", `"filter":{"header_filter":{"header":{"name":"a","string_match":{"safe_regex":{"regex":"("}}}}},`), `header_filter "a"`},
 	} {
-		if _, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, c.log)}, Outputs{Files: files}, format.Options{}); !strings.Contains(strings.Join(unhonoured, "\n"), c.want) {
-			t.Errorf("reported %q, want %q in it", unhonoured, c.want)
+		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Files: files}, format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}
 	fluentd := `{"name":"envoy.access_loggers.fluentd","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.fluentd.v3.FluentdAccessLogConfig"}}`
-	cel := strings.Replace(fileLog("/dev/stdout", ""), "RESPONSE_FLAGS", "CEL(request.pth)", 1)
-	logs, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, fluentd), parse(t, cel)}, Outputs{Files: files}, format.Options{})
-	if len(unhonoured) != 2 || !strings.Contains(unhonoured[0], "FluentdAccessLogConfig") || !strings.Contains(unhonoured[1], "access_log[1]") || !strings.Contains(unhonoured[1], "%CEL%: attribute request.pth") {
-		t.Errorf("reported %q", unhonoured)
+	cel := strings.Replace(fileLoggerJSON("/dev/stdout", ""), "RESPONSE_FLAGS", "CEL(request.pth)", 1)
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fluentd), parseAccessLog(t, cel)}, Outputs{Files: files}, format.Options{})
+	if len(unsupported) != 2 || !strings.Contains(unsupported[0], "FluentdAccessLogConfig") || !strings.Contains(unsupported[1], "access_log[1]") || !strings.Contains(unsupported[1], "%CEL%: attribute request.pth") {
+		t.Errorf("reported %q", unsupported)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {
 		t.Error("Empty is wrong")
@@ -159,15 +159,15 @@ func TestReported(t *testing.T) {
 }
 
 // JSON and the stream loggers.
-func TestJSONAndStreams(t *testing.T) {
-	out, errs := &safeBuffer{}, &safeBuffer{}
+func TestJSONFormatAndStreamLoggers(t *testing.T) {
+	out, errs := &syncBuffer{}, &syncBuffer{}
 	files := NewFiles(FileOptions{Stdout: out, Stderr: errs})
-	logs, unhonoured := Compile([]*accesslogv3.AccessLog{
-		parse(t, `{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog","log_format":{"json_format":{"code":"%RESPONSE_CODE%","path":"%REQ(:PATH)%"}}}}`),
-		parse(t, `{"name":"b","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog"}}`),
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{
+		parseAccessLog(t, `{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StdoutAccessLog","log_format":{"json_format":{"code":"%RESPONSE_CODE%","path":"%REQ(:PATH)%"}}}}`),
+		parseAccessLog(t, `{"name":"b","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.stream.v3.StderrAccessLog"}}`),
 	}, Outputs{Files: files}, format.Options{})
-	if len(unhonoured) > 0 {
-		t.Fatal(unhonoured)
+	if len(unsupported) > 0 {
+		t.Fatal(unsupported)
 	}
 	logs.Log(&telemetry.Record{ResponseCode: 204, Method: "PUT"})
 	files.Close()
@@ -180,12 +180,12 @@ func TestJSONAndStreams(t *testing.T) {
 }
 
 // Two configurations share a file; it survives a rotation; lines appear within the flush interval.
-func TestFile(t *testing.T) {
+func TestSharedFileSurvivesRotation(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "access.log")
 	files := NewFiles(FileOptions{FlushInterval: 10 * time.Millisecond})
 	var all []*Logs
 	for range 2 {
-		logs, _ := Compile([]*accesslogv3.AccessLog{parse(t, fileLog(path, ""))}, Outputs{Files: files}, format.Options{})
+		logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON(path, ""))}, Outputs{Files: files}, format.Options{})
 		all = append(all, logs)
 	}
 	all[0].Log(&telemetry.Record{ResponseCode: 200, Path: "/1"})
@@ -232,7 +232,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := NewFiles(FileOptions{Stdout: w, Buffer: 128 << 10, FlushInterval: 5 * time.Millisecond})
-	logs, _ := Compile([]*accesslogv3.AccessLog{parse(t, fileLog("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
+	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
 	rec := telemetry.Record{ResponseCode: 200, Path: "/" + strings.Repeat("x", 1000)}
 	const lines = 2000
 	begin := time.Now()
@@ -260,7 +260,7 @@ func TestStalledReaderDoesNotBlock(t *testing.T) {
 func TestLogDoesNotAllocate(t *testing.T) {
 	files := NewFiles(FileOptions{Stdout: io.Discard, FlushInterval: time.Hour})
 	defer files.Close()
-	logs, _ := Compile([]*accesslogv3.AccessLog{parse(t, fileLog("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
+	logs, _ := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, fileLoggerJSON("/dev/stdout", ""))}, Outputs{Files: files}, format.Options{})
 	rec := telemetry.Record{ResponseCode: 200, Path: "/x"}
 	for range 1000 {
 		logs.Log(&rec) // the buffer grows to its size

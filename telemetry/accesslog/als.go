@@ -26,38 +26,38 @@ import (
 
 // alsSink logs to an access log service (envoy.service.accesslog.v3).
 type alsSink struct {
-	to     *queue
+	queue  *entryQueue
 	config *grpcv3.HttpGrpcAccessLogConfig // of TCP: only its common_config
 	tags   []customtag.Tag
-	tcp    bool
+	isTCP  bool
 }
 
 func (a *alsSink) log(r *telemetry.Record) {
-	if a.tcp {
-		e := tcpEntry(r, a.config.GetCommonConfig())
-		a.tag(e.GetCommonProperties(), r)
-		a.to.Put(e)
+	if a.isTCP {
+		e := newTCPEntry(r, a.config.GetCommonConfig())
+		a.addCustomTags(e.GetCommonProperties(), r)
+		a.queue.Put(e)
 		return
 	}
-	e := httpEntry(r, a.config)
-	a.tag(e.GetCommonProperties(), r)
-	a.to.Put(e)
+	e := newHTTPEntry(r, a.config)
+	a.addCustomTags(e.GetCommonProperties(), r)
+	a.queue.Put(e)
 }
 
 // tag adds the tags of common_config.
-func (a *alsSink) tag(p *datav3.AccessLogCommon, r *telemetry.Record) {
+func (a *alsSink) addCustomTags(p *datav3.AccessLogCommon, r *telemetry.Record) {
 	for i := range a.tags {
 		if v, ok := a.tags[i].Value(r); ok {
 			if p.CustomTags == nil {
 				p.CustomTags = map[string]string{}
 			}
-			p.CustomTags[a.tags[i].Name] = utf8(v)
+			p.CustomTags[a.tags[i].Name] = cloneValidUTF8(v)
 		}
 	}
 }
 
 // als compiles an http_grpc or a tcp_grpc logger.
-func (s *Services) als(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any)) (sink, error) {
+func (s *Services) compileALSSink(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o format.Options, report func(string, ...any)) (sink, error) {
 	common := config.GetCommonConfig()
 	tags, err := customtag.Compile(common.GetCustomTags(), o, report)
 	if err != nil {
@@ -66,7 +66,7 @@ func (s *Services) als(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o forma
 	if common.GetGrpcStreamRetryPolicy() != nil {
 		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered entries expire")
 	}
-	to, err := httpservice.NewRemote(common.GetGrpcService(), s.options(o))
+	to, err := httpservice.NewRemote(common.GetGrpcService(), s.clientOptions(o))
 	if err != nil {
 		return nil, fmt.Errorf("common_config.grpc_service: %w", err)
 	}
@@ -75,33 +75,33 @@ func (s *Services) als(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o forma
 	if tcp {
 		stream = &grpcv3.TcpGrpcAccessLogConfig{CommonConfig: common}
 	}
-	queue, err := s.get(stream, func() *queue {
-		out := &alsOutput{to: to, node: s.opts.Node, logName: common.GetLogName(), tcp: tcp}
+	queue, err := s.getOrCreateQueue(stream, func() *entryQueue {
+		out := &alsStream{remote: to, node: s.opts.Node, logName: common.GetLogName(), isTCP: tcp}
 		return s.newQueue(common.GetGrpcService().GetEnvoyGrpc().GetClusterName(), to.Timeout, common.GetBufferFlushInterval(), common.GetBufferSizeBytes(), out.send, out.close)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &alsSink{to: queue, config: config, tags: tags, tcp: tcp}, nil
+	return &alsSink{queue: queue, config: config, tags: tags, isTCP: tcp}, nil
 }
 
 // alsOutput is one stream to an access log service. The service acknowledges nothing: what it had not read when it died is lost, and counts as
 // sent, as in Envoy.
-type alsOutput struct {
-	to      *httpservice.Remote
+type alsStream struct {
+	remote  *httpservice.Remote
 	node    *corev3.Node
 	logName string
-	tcp     bool // what kind of entries the stream carries
+	isTCP   bool // what kind of entries the stream carries
 
-	conn   *httpservice.GRPC
-	stream alsv3.AccessLogService_StreamAccessLogsClient
-	cancel context.CancelFunc
-	ended  <-chan *status.Status // has the reason when the service has ended the stream
+	conn      *httpservice.GRPC
+	stream    alsv3.AccessLogService_StreamAccessLogsClient
+	cancel    context.CancelFunc
+	endStatus <-chan *status.Status // has the reason when the service has ended the stream
 }
 
-func (o *alsOutput) send(ctx context.Context, batch []proto.Message) error {
+func (o *alsStream) send(ctx context.Context, batch []proto.Message) error {
 	m := &alsv3.StreamAccessLogsMessage{}
-	if err := o.refused(); err != nil {
+	if err := o.checkEnded(); err != nil {
 		return err
 	}
 	if o.stream == nil {
@@ -110,7 +110,7 @@ func (o *alsOutput) send(ctx context.Context, batch []proto.Message) error {
 		}
 		m.Identifier = &alsv3.StreamAccessLogsMessage_Identifier{Node: o.node, LogName: o.logName}
 	}
-	if o.tcp {
+	if o.isTCP {
 		list := &alsv3.StreamAccessLogsMessage_TCPAccessLogEntries{}
 		for _, e := range batch {
 			list.LogEntry = append(list.LogEntry, e.(*datav3.TCPAccessLogEntry))
@@ -126,58 +126,58 @@ func (o *alsOutput) send(ctx context.Context, batch []proto.Message) error {
 	stop := context.AfterFunc(ctx, o.cancel) // a service that does not read blocks Send
 	err := o.stream.Send(m)
 	if !stop() {
-		o.drop()
+		o.abort()
 		o.conn.Renew()
 		return &delivery.Later{Err: ctx.Err()}
 	}
 	if err != nil { // it was not sent: the stream had ended, and its reader is about to say why
 		select {
-		case why := <-o.ended:
-			err = refusal(why)
+		case st := <-o.endStatus:
+			err = rejectionError(st)
 		case <-ctx.Done():
 			err = nil
 		}
-		o.drop()
+		o.abort()
 		if err != nil {
 			return err
 		}
-		return &delivery.Later{Err: errEnded}
+		return &delivery.Later{Err: errStreamClosed}
 	}
 	return nil
 }
 
-var errEnded = errors.New("log service closed the stream")
+var errStreamClosed = errors.New("log service closed the stream")
 
 // refused forgets a stream that the service has ended since the last batch: Send would only learn it one batch later. A service that does not
 // want the entries ends each stream at once, and its reason is the error.
-func (o *alsOutput) refused() error {
+func (o *alsStream) checkEnded() error {
 	if o.stream == nil {
 		return nil
 	}
 	select {
-	case why := <-o.ended:
-		o.drop()
-		return refusal(why)
+	case st := <-o.endStatus:
+		o.abort()
+		return rejectionError(st)
 	default:
 		return nil
 	}
 }
 
 // refusal is the error of a service that does not want the entries. One that ends a stream for another reason restarts, or has enough of it.
-func refusal(why *status.Status) error {
-	switch why.Code() {
+func rejectionError(st *status.Status) error {
+	switch st.Code() {
 	case codes.Unimplemented, codes.Unauthenticated, codes.PermissionDenied, codes.InvalidArgument, codes.NotFound:
-		return why.Err()
+		return st.Err()
 	}
 	return nil
 }
 
-func (o *alsOutput) open(ctx context.Context) error {
-	conn, err := o.to.Conn()
+func (o *alsStream) open(ctx context.Context) error {
+	conn, err := o.remote.Conn()
 	if err != nil {
 		return err
 	}
-	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.to.Headers))
+	streamCtx, cancel := context.WithCancel(metadata.NewOutgoingContext(context.Background(), o.remote.Headers))
 	stop := context.AfterFunc(ctx, cancel)
 	stream, err := alsv3.NewAccessLogServiceClient(conn).StreamAccessLogs(streamCtx, grpc.WaitForReady(true))
 	if !stop() {
@@ -194,7 +194,7 @@ func (o *alsOutput) open(ctx context.Context) error {
 	}
 	o.conn, o.stream, o.cancel = conn, stream, cancel
 	ended := make(chan *status.Status, 1)
-	o.ended = ended
+	o.endStatus = ended
 	go func() { // the service answers nothing until it ends the stream
 		ended <- status.Convert(stream.RecvMsg(&alsv3.StreamAccessLogsResponse{}))
 		cancel()
@@ -202,27 +202,27 @@ func (o *alsOutput) open(ctx context.Context) error {
 	return nil
 }
 
-func (o *alsOutput) drop() {
+func (o *alsStream) abort() {
 	o.cancel()
 	o.stream = nil
 }
 
 // farewell is how long a service may take to read the rest of a stream that ends.
-const farewell = time.Second
+const closeStreamTimeout = time.Second
 
-func (o *alsOutput) close() {
+func (o *alsStream) close() {
 	if o.stream != nil {
 		_ = o.stream.CloseSend() // what was sent is on its way; the service ends the stream when it has read it
 		select {
-		case <-o.ended:
-		case <-time.After(farewell):
+		case <-o.endStatus:
+		case <-time.After(closeStreamTimeout):
 		}
-		o.drop()
+		o.abort()
 	}
-	o.to.Close()
+	o.remote.Close()
 }
 
 // methodOf is the request method as an enumerator; METHOD_UNSPECIFIED for one that has none.
-func methodOf(method string) corev3.RequestMethod {
+func requestMethodProto(method string) corev3.RequestMethod {
 	return corev3.RequestMethod(corev3.RequestMethod_value[strings.ToUpper(method)])
 }

@@ -12,32 +12,32 @@ import (
 
 // All headers of a request are parts of one string. What waits for a log service keeps what it shows of them, and not the rest: 4 MiB of
 // entries would hold half a gigabyte of a hostile client's heads.
-func TestEntriesKeepNoHeads(t *testing.T) {
-	for name, logger := range map[string]string{"als": httpALS, "tcp": tcpALS, "otel": strings.Replace(otelLog, `"body":`, `"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}],"body":`, 1)} {
+func TestQueuedEntriesDoNotRetainHeaderBlock(t *testing.T) {
+	for name, logger := range map[string]string{"als": httpALSLoggerJSON, "tcp": tcpALSLoggerJSON, "otel": strings.Replace(otelLoggerJSON, `"body":`, `"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}],"body":`, 1)} {
 		t.Run(name, func(t *testing.T) {
-			l := listen(t)
+			l := listenLoopback(t)
 			defer func() { _ = l.Close() }() // it accepts nothing
-			s := services(t, l.Addr().String(), ServiceOptions{Timeout: time.Hour})
-			logs := compiled(t, s, logger)
-			forgotten := make(chan struct{})
+			s := newTestServices(t, l.Addr().String(), ServiceOptions{Timeout: time.Hour})
+			logs := mustCompileLoggers(t, s, logger)
+			collected := make(chan struct{})
 			func() {
 				memory := new([64 << 10]byte)
 				for i := range memory {
 					memory[i] = 'a'
 				}
-				runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, forgotten)
+				runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, collected)
 				head := unsafe.String(&memory[0], len(memory))
-				r := request()
+				r := sampleRecord()
 				r.Method, r.Path, r.Authority, r.Scheme, r.RequestID = head[:3], head[3:9], head[9:20], head[20:24], head[24:60]
 				r.RequestHeaders = headerLines{"x-team": head[60:70], "user-agent": head[70:80], "referer": head[80:90], "x-forwarded-for": head[90:99]}
 				r.RequestedServerName, r.ResponseCodeDetails, r.ConnectionTerminationDetails = head[100:110], head[110:120], head[120:130]
-				r.FilterState = stateOf(head[130:140])
+				r.FilterState = constantFilterState(head[130:140])
 				logs.Log(&r)
 			}()
 			for range 100 {
 				runtime.GC()
 				select {
-				case <-forgotten:
+				case <-collected:
 					return
 				case <-time.After(10 * time.Millisecond):
 				}
@@ -48,9 +48,9 @@ func TestEntriesKeepNoHeads(t *testing.T) {
 }
 
 // stateOf is a filter state with one text under all keys.
-type stateOf string
+type constantFilterState string
 
-func (s stateOf) Plain(string) (string, bool)         { return string(s), true }
-func (s stateOf) Field(string, string) (string, bool) { return "", false }
+func (s constantFilterState) Plain(string) (string, bool)         { return string(s), true }
+func (s constantFilterState) Field(string, string) (string, bool) { return "", false }
 
-var _ telemetry.FilterState = stateOf("")
+var _ telemetry.FilterState = constantFilterState("")

@@ -25,20 +25,20 @@ import (
 
 // otlpSink logs to an OpenTelemetry collector.
 type otlpSink struct {
-	to         *queue
-	body       value // nil: there is none
-	attributes []attribute
-	tags       []customtag.Tag // become attributes, too
-	state      []string        // and so do these objects of the filter state
+	queue           *entryQueue
+	body            otlpValueFunc // nil: there is none
+	attributes      []otlpAttribute
+	tags            []customtag.Tag // become attributes, too
+	filterStateKeys []string        // and so do these objects of the filter state
 }
 
-type attribute struct {
+type otlpAttribute struct {
 	key   string
-	value value
+	value otlpValueFunc
 }
 
 // value computes an attribute's value.
-type value func(*telemetry.Record) *commonpb.AnyValue
+type otlpValueFunc func(*telemetry.Record) *commonpb.AnyValue
 
 func (o *otlpSink) log(r *telemetry.Record) {
 	rec := &otlppb.LogRecord{TimeUnixNano: uint64(r.Start.UnixNano())}
@@ -50,23 +50,23 @@ func (o *otlpSink) log(r *telemetry.Record) {
 	}
 	for i := range o.tags {
 		if v, ok := o.tags[i].Value(r); ok {
-			rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: o.tags[i].Name, Value: textValue(v)})
+			rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: o.tags[i].Name, Value: otlpString(v)})
 		}
 	}
-	for _, key := range o.state {
-		if m := stateObject(r, key); m != nil {
+	for _, key := range o.filterStateKeys {
+		if m := filterStateObject(r, key); m != nil {
 			if text, err := protojson.Marshal(m); err == nil {
-				rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: key, Value: textValue(string(text))})
+				rec.Attributes = append(rec.Attributes, &commonpb.KeyValue{Key: key, Value: otlpString(string(text))})
 			}
 		}
 	}
-	rec.TraceId, rec.SpanId = idBytes(r.TraceID, 16), idBytes(r.SpanID, 8)
-	o.to.Put(rec)
+	rec.TraceId, rec.SpanId = decodeID(r.TraceID, 16), decodeID(r.SpanID, 8)
+	o.queue.Put(rec)
 }
 
 // idBytes is an id of so many bytes, from hex; nil if there is none. A trace of Zipkin's may have 64 bits: zeros go before them, for a
 // collector refuses all that comes with an id of another length.
-func idBytes(id string, size int) []byte {
+func decodeID(id string, size int) []byte {
 	b, err := hex.DecodeString(id)
 	if err != nil || len(b) == 0 || len(b) > size {
 		return nil
@@ -74,12 +74,12 @@ func idBytes(id string, size int) []byte {
 	return append(make([]byte, size-len(b), size), b...)
 }
 
-func textValue(s string) *commonpb.AnyValue {
-	return &commonpb.AnyValue{Value: &commonpb.AnyValue_StringValue{StringValue: utf8(s)}}
+func otlpString(s string) *commonpb.AnyValue {
+	return &commonpb.AnyValue{Value: &commonpb.AnyValue_StringValue{StringValue: cloneValidUTF8(s)}}
 }
 
 // otlp compiles an open_telemetry logger.
-func (s *Services) otlp(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any)) (sink, error) {
+func (s *Services) compileOTLPSink(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options, report func(string, ...any)) (sink, error) {
 	service, common := c.GetGrpcService(), c.GetCommonConfig() //nolint:staticcheck // common_config is deprecated, and what istiod sends
 	if service == nil {
 		service = common.GetGrpcService()
@@ -89,31 +89,31 @@ func (s *Services) otlp(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options
 			report("resource_detectors %s has no effect", d.GetName())
 		}
 	}
-	out := &otlpSink{state: append(append([]string(nil), common.GetFilterStateObjectsToLog()...), c.GetFilterStateObjectsToLog()...)}
+	out := &otlpSink{filterStateKeys: append(append([]string(nil), common.GetFilterStateObjectsToLog()...), c.GetFilterStateObjectsToLog()...)}
 	var err error
 	if out.tags, err = customtag.Compile(slices.Concat(common.GetCustomTags(), c.GetCustomTags()), o, report); err != nil {
 		return nil, err
 	}
 	if c.GetBody() != nil {
-		if out.body, err = compileAny(c.GetBody(), o); err != nil {
+		if out.body, err = compileAnyValue(c.GetBody(), o); err != nil {
 			return nil, fmt.Errorf("body: %w", err)
 		}
 	}
 	for _, kv := range c.GetAttributes().GetValues() {
-		v, err := compileAny(kv.GetValue(), o)
+		v, err := compileAnyValue(kv.GetValue(), o)
 		if err != nil {
 			return nil, fmt.Errorf("attributes %q: %w", kv.GetKey(), err)
 		}
-		out.attributes = append(out.attributes, attribute{kv.GetKey(), v})
+		out.attributes = append(out.attributes, otlpAttribute{kv.GetKey(), v})
 	}
-	to, err := otlp.New(service, c.GetHttpService(), s.options(o))
+	to, err := otlp.New(service, c.GetHttpService(), s.clientOptions(o))
 	if err != nil {
 		return nil, err
 	}
 	// What a collector is told does not depend on the formats, so loggers that differ only in these share a connection.
 	shared := proto.Clone(c).(*otelv3.OpenTelemetryAccessLogConfig)
 	shared.Body, shared.Attributes, shared.FilterStateObjectsToLog, shared.Formatters, shared.CustomTags = nil, nil, nil, nil, nil
-	out.to, err = s.get(shared, func() *queue {
+	out.queue, err = s.getOrCreateQueue(shared, func() *entryQueue {
 		flush, size := c.GetBufferFlushInterval(), c.GetBufferSizeBytes()
 		if flush == nil {
 			flush = common.GetBufferFlushInterval()
@@ -121,7 +121,7 @@ func (s *Services) otlp(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options
 		if size == nil {
 			size = common.GetBufferSizeBytes()
 		}
-		cluster, resource := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(), service.GetEnvoyGrpc().GetClusterName()), s.resource(c, o)
+		cluster, resource := cmp.Or(c.GetHttpService().GetHttpUri().GetCluster(), service.GetEnvoyGrpc().GetClusterName()), s.otlpResource(c, o)
 		return s.newQueue(cluster, to.Timeout, flush, size, func(ctx context.Context, batch []proto.Message) error {
 			scope := &otlppb.ScopeLogs{}
 			for _, m := range batch {
@@ -143,7 +143,7 @@ const environmentDetector = "envoy.tracers.opentelemetry.resource_detectors.envi
 
 // resource says who logs: log_name, zone_name, cluster_name and node_name, unless these are switched off, what the environment has if
 // its detector is on, and what is configured.
-func (s *Services) resource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options) *resourcepb.Resource {
+func (s *Services) otlpResource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Options) *resourcepb.Resource {
 	r := &resourcepb.Resource{}
 	if !c.GetDisableBuiltinLabels() {
 		name := c.GetLogName()
@@ -152,7 +152,7 @@ func (s *Services) resource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Opt
 		}
 		n := s.opts.Node
 		for _, l := range [][2]string{{"log_name", name}, {"zone_name", n.GetLocality().GetZone()}, {"cluster_name", n.GetCluster()}, {"node_name", n.GetId()}} {
-			r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: l[0], Value: textValue(l[1])})
+			r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: l[0], Value: otlpString(l[1])})
 		}
 	}
 	for _, d := range c.GetResourceDetectors() {
@@ -162,7 +162,7 @@ func (s *Services) resource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Opt
 		list, _ := o.Env("OTEL_RESOURCE_ATTRIBUTES")
 		for pair := range strings.SplitSeq(list, ",") {
 			if k, v, ok := strings.Cut(pair, "="); ok {
-				r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: strings.TrimSpace(k), Value: textValue(strings.TrimSpace(v))})
+				r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: strings.TrimSpace(k), Value: otlpString(strings.TrimSpace(v))})
 			}
 		}
 	}
@@ -171,22 +171,22 @@ func (s *Services) resource(c *otelv3.OpenTelemetryAccessLogConfig, o format.Opt
 }
 
 // compileAny compiles the formats in a value. Text is formatted, lists and maps are gone into, and anything else stays, as in Envoy.
-func compileAny(v *commonpb.AnyValue, o format.Options) (value, error) {
+func compileAnyValue(v *commonpb.AnyValue, o format.Options) (otlpValueFunc, error) {
 	switch v.GetValue().(type) {
 	case *commonpb.AnyValue_StringValue:
 		f, err := format.Compile(v.GetStringValue(), o)
 		if err != nil {
 			return nil, err
 		}
-		return func(r *telemetry.Record) *commonpb.AnyValue { return textValue(string(f.Append(nil, r))) }, nil
+		return func(r *telemetry.Record) *commonpb.AnyValue { return otlpString(string(f.Append(nil, r))) }, nil
 	case *commonpb.AnyValue_KvlistValue:
-		var list []attribute
+		var list []otlpAttribute
 		for _, kv := range v.GetKvlistValue().GetValues() {
-			inner, err := compileAny(kv.GetValue(), o)
+			inner, err := compileAnyValue(kv.GetValue(), o)
 			if err != nil {
 				return nil, fmt.Errorf("%q: %w", kv.GetKey(), err)
 			}
-			list = append(list, attribute{kv.GetKey(), inner})
+			list = append(list, otlpAttribute{kv.GetKey(), inner})
 		}
 		return func(r *telemetry.Record) *commonpb.AnyValue {
 			out := &commonpb.KeyValueList{}
@@ -196,9 +196,9 @@ func compileAny(v *commonpb.AnyValue, o format.Options) (value, error) {
 			return &commonpb.AnyValue{Value: &commonpb.AnyValue_KvlistValue{KvlistValue: out}}
 		}, nil
 	case *commonpb.AnyValue_ArrayValue:
-		var list []value
+		var list []otlpValueFunc
 		for i, e := range v.GetArrayValue().GetValues() {
-			inner, err := compileAny(e, o)
+			inner, err := compileAnyValue(e, o)
 			if err != nil {
 				return nil, fmt.Errorf("[%d]: %w", i, err)
 			}

@@ -9,7 +9,7 @@ import (
 )
 
 // Standard output is given room if it is a pipe, and is used as it is if not.
-func TestStdoutIsWidened(t *testing.T) {
+func TestStdoutPipeBufferGrows(t *testing.T) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -27,14 +27,14 @@ func TestStdoutIsWidened(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if got, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0); got != pipeRoom {
+	if got, err := unix.FcntlInt(w.Fd(), unix.F_GETPIPE_SZ, 0); got != maxPipeSize {
 		t.Errorf("the pipe has room for %d bytes (%v)", got, err)
 	}
 }
 
 // A named pipe that nobody reads cannot be opened, like a file on a network disk that is gone. Whoever asks for it does not wait, and lines come when
 // somebody reads.
-func TestFileThatCannotBeOpenedYet(t *testing.T) {
+func TestBlockedOpenBuffersLines(t *testing.T) {
 	path := t.TempDir() + "/log"
 	if err := unix.Mkfifo(path, 0o600); err != nil {
 		t.Fatal(err)

@@ -49,7 +49,7 @@ type Services struct {
 	counts delivery.Counts
 
 	mu     sync.Mutex
-	open   map[string]*queue
+	queues map[string]*entryQueue
 	closed bool
 }
 
@@ -72,7 +72,7 @@ func NewServices(o ServiceOptions) *Services {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Services{opts: o, open: map[string]*queue{}}
+	return &Services{opts: o, queues: map[string]*entryQueue{}}
 }
 
 // Counts are the counters for metrics.
@@ -85,8 +85,8 @@ func (s *Services) Counts() ServiceCounts {
 func (s *Services) Close(ctx context.Context) {
 	s.mu.Lock()
 	s.closed = true
-	all := s.open
-	s.open = map[string]*queue{}
+	all := s.queues
+	s.queues = map[string]*entryQueue{}
 	s.mu.Unlock()
 	var wg sync.WaitGroup
 	for _, svc := range all {
@@ -96,7 +96,7 @@ func (s *Services) Close(ctx context.Context) {
 }
 
 // get finds or makes the service of a configuration.
-func (s *Services) get(config proto.Message, make func() *queue) (*queue, error) {
+func (s *Services) getOrCreateQueue(config proto.Message, create func() *entryQueue) (*entryQueue, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(config)
 	if err != nil {
 		return nil, err
@@ -107,17 +107,17 @@ func (s *Services) get(config proto.Message, make func() *queue) (*queue, error)
 	if s.closed {
 		return nil, errors.New("log services are closed")
 	}
-	if s.open[key] == nil {
-		s.open[key] = make()
+	if s.queues[key] == nil {
+		s.queues[key] = create()
 	}
-	return s.open[key], nil
+	return s.queues[key], nil
 }
 
 // hostOf is the host of istiod's cluster names, "outbound|4317||otel.default.svc".
-func hostOf(cluster string) string { return cluster[strings.LastIndexByte(cluster, '|')+1:] }
+func clusterHost(cluster string) string { return cluster[strings.LastIndexByte(cluster, '|')+1:] }
 
 // options is what a way to a collector takes from the process.
-func (s *Services) options(o format.Options) httpservice.Options {
+func (s *Services) clientOptions(o format.Options) httpservice.Options {
 	if s == nil { // there are no log services
 		return httpservice.Options{}
 	}
@@ -125,27 +125,27 @@ func (s *Services) options(o format.Options) httpservice.Options {
 }
 
 const (
-	defaultFlush     = time.Second // buffer_flush_interval; Envoy's default
-	defaultBatchSize = 16 << 10    // buffer_size_bytes; Envoy's default
+	defaultFlushInterval = time.Second // buffer_flush_interval; Envoy's default
+	defaultBatchSize     = 16 << 10    // buffer_size_bytes; Envoy's default
 	// maxBatch bounds the bytes of one message: a quarter of what gRPC servers take by default.
-	maxBatch = 1 << 20
+	maxMessageBytes = 1 << 20
 )
 
 // queue takes the entries for one log service.
-type queue = delivery.Queue[proto.Message]
+type entryQueue = delivery.Queue[proto.Message]
 
 // newQueue makes the queue for a service, which is known by its cluster.
 func (s *Services) newQueue(cluster string, timeout time.Duration, flush *durationpb.Duration, size *wrapperspb.UInt32Value,
 	send func(context.Context, []proto.Message) error, close func(),
-) *queue {
+) *entryQueue {
 	batch := defaultBatchSize
 	if size != nil { // 0: each entry is sent at once
 		batch = int(size.GetValue())
 	}
 	return delivery.NewQueue(delivery.QueueOptions[proto.Message]{
 		Send: send, Close: close, Size: proto.Size,
-		Buffer: delivery.Load{Items: math.MaxInt, Bytes: s.opts.Buffer}, Batch: delivery.Load{Items: math.MaxInt, Bytes: batch}, Message: delivery.Load{Items: math.MaxInt, Bytes: maxBatch},
-		Flush: cmp.Or(max(flush.AsDuration(), 0), defaultFlush), Idle: s.opts.Idle, Timeout: timeout, Keep: s.opts.Keep, Counts: &s.counts,
-		Losses: delivery.Losses{Log: s.opts.Log.With("service", hostOf(cluster)), What: "log entries", Where: "the log service"},
+		Buffer: delivery.Load{Items: math.MaxInt, Bytes: s.opts.Buffer}, Batch: delivery.Load{Items: math.MaxInt, Bytes: batch}, Message: delivery.Load{Items: math.MaxInt, Bytes: maxMessageBytes},
+		Flush: cmp.Or(max(flush.AsDuration(), 0), defaultFlushInterval), Idle: s.opts.Idle, Timeout: timeout, Keep: s.opts.Keep, Counts: &s.counts,
+		Losses: delivery.Losses{Log: s.opts.Log.With("service", clusterHost(cluster)), What: "log entries", Where: "the log service"},
 	})
 }

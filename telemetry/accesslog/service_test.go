@@ -36,23 +36,23 @@ import (
 )
 
 // collectors is a real gRPC server of both services.
-type collectors struct {
+type fakeCollector struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	logspb.UnimplementedLogsServiceServer
 
-	mu      sync.Mutex
-	streams []*alsv3.StreamAccessLogsMessage_Identifier
-	http    []*datav3.HTTPAccessLogEntry
-	tcp     []*datav3.TCPAccessLogEntry
-	batches int
-	exports []*logspb.ExportLogsServiceRequest
-	headers metadata.MD
-	stall   chan struct{} // while it is open nothing is read
-	busy    atomic.Int32  // exports that it will refuse before it takes one
-	rejects int64         // records of each export
+	mu                sync.Mutex
+	streamIDs         []*alsv3.StreamAccessLogsMessage_Identifier
+	httpEntries       []*datav3.HTTPAccessLogEntry
+	tcpEntries        []*datav3.TCPAccessLogEntry
+	batchCount        int
+	exports           []*logspb.ExportLogsServiceRequest
+	headers           metadata.MD
+	stall             chan struct{} // while it is open nothing is read
+	busyResponsesLeft atomic.Int32  // exports that it will refuse before it takes one
+	rejectsPerExport  int64         // records of each export
 }
 
-func (c *collectors) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLogsServer) error {
+func (c *fakeCollector) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLogsServer) error {
 	for {
 		if c.stall != nil {
 			<-c.stall
@@ -62,53 +62,53 @@ func (c *collectors) StreamAccessLogs(s alsv3.AccessLogService_StreamAccessLogsS
 			return nil //nolint:nilerr // the client has ended the stream
 		}
 		c.mu.Lock()
-		c.batches++
+		c.batchCount++
 		if id := m.GetIdentifier(); id != nil {
-			c.streams = append(c.streams, id)
+			c.streamIDs = append(c.streamIDs, id)
 		}
-		c.http = append(c.http, m.GetHttpLogs().GetLogEntry()...)
-		c.tcp = append(c.tcp, m.GetTcpLogs().GetLogEntry()...)
+		c.httpEntries = append(c.httpEntries, m.GetHttpLogs().GetLogEntry()...)
+		c.tcpEntries = append(c.tcpEntries, m.GetTcpLogs().GetLogEntry()...)
 		c.mu.Unlock()
 	}
 }
 
-func (c *collectors) Export(ctx context.Context, r *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
-	if c.busy.Add(-1) >= 0 {
+func (c *fakeCollector) Export(ctx context.Context, r *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+	if c.busyResponsesLeft.Add(-1) >= 0 {
 		return nil, status.Error(codes.Unavailable, "busy")
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.exports = append(c.exports, r)
 	c.headers, _ = metadata.FromIncomingContext(ctx)
-	if c.rejects == 0 {
+	if c.rejectsPerExport == 0 {
 		return &logspb.ExportLogsServiceResponse{}, nil
 	}
-	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.rejects, ErrorMessage: "too old"}}, nil
+	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.rejectsPerExport, ErrorMessage: "too old"}}, nil
 }
 
 // ServeHTTP is OTLP over HTTP.
-func (c *collectors) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	m := &logspb.ExportLogsServiceRequest{}
 	body, err := io.ReadAll(r.Body)
 	if err != nil || proto.Unmarshal(body, m) != nil {
 		w.WriteHeader(http.StatusBadRequest)
 		return
 	}
-	answer, err := c.Export(r.Context(), m)
+	resp, err := c.Export(r.Context(), m)
 	if err != nil {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return
 	}
-	b, _ := proto.Marshal(answer) // it has no text that is not UTF-8
+	b, _ := proto.Marshal(resp) // it has no text that is not UTF-8
 	w.Header().Set("Content-Type", "application/x-protobuf")
 	_, _ = w.Write(b) // the client may have gone
 }
 
 // entries is how many came, of whatever kind.
-func (c *collectors) entries() int {
+func (c *fakeCollector) entryCount() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n := len(c.http) + len(c.tcp)
+	n := len(c.httpEntries) + len(c.tcpEntries)
 	for _, e := range c.exports {
 		n += len(e.GetResourceLogs()[0].GetScopeLogs()[0].GetLogRecords())
 	}
@@ -116,17 +116,17 @@ func (c *collectors) entries() int {
 }
 
 // serveAny serves gRPC or HTTP until stop is called.
-func (c *collectors) serveAny(t *testing.T, l net.Listener, overHTTP bool) (stop func()) {
+func (c *fakeCollector) serveGRPCOrHTTP(t *testing.T, l net.Listener, overHTTP bool) (stop func()) {
 	t.Helper()
 	if !overHTTP {
-		return c.serve(t, l).Stop
+		return c.serveGRPC(t, l).Stop
 	}
 	s := &http.Server{Handler: c, ReadHeaderTimeout: time.Minute}
 	go func() { _ = s.Serve(l) }() // ends with Close
 	return func() { _ = s.Close() }
 }
 
-func (c *collectors) serve(t *testing.T, l net.Listener) *grpc.Server {
+func (c *fakeCollector) serveGRPC(t *testing.T, l net.Listener) *grpc.Server {
 	t.Helper()
 	s := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(s, c)
@@ -137,7 +137,7 @@ func (c *collectors) serve(t *testing.T, l net.Listener) *grpc.Server {
 }
 
 // services dials addr whatever the cluster is called.
-func services(t *testing.T, addr string, o ServiceOptions) *Services {
+func newTestServices(t *testing.T, addr string, o ServiceOptions) *Services {
 	t.Helper()
 	o.Node = &corev3.Node{Id: "waypoint~1", Cluster: "waypoint.default", Locality: &corev3.Locality{Zone: "z1"}}
 	o.Dial = func(cluster string) (Dialer, error) {
@@ -150,24 +150,24 @@ func services(t *testing.T, addr string, o ServiceOptions) *Services {
 }
 
 const (
-	toLogs = `"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"},"initial_metadata":[{"key":"X-Tenant","value":"blue"}]}`
+	grpcServiceJSON = `"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"},"initial_metadata":[{"key":"X-Tenant","value":"blue"}]}`
 
-	httpALS = `{"name":"envoy.access_loggers.http_grpc","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig",
-		"common_config":{"log_name":"http_envoy_accesslog",` + toLogs + `,"transport_api_version":"V3","buffer_flush_interval":"0.02s",
+	httpALSLoggerJSON = `{"name":"envoy.access_loggers.http_grpc","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.HttpGrpcAccessLogConfig",
+		"common_config":{"log_name":"http_envoy_accesslog",` + grpcServiceJSON + `,"transport_api_version":"V3","buffer_flush_interval":"0.02s",
 			"filter_state_objects_to_log":["downstream_peer","upstream_peer","io.istio.peer_principal","none"],"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}}]},
 		"additional_request_headers_to_log":["X-Team"],"additional_response_headers_to_log":["content-type"],"additional_response_trailers_to_log":["x-sum"]}}`
-	tcpALS = `{"name":"envoy.tcp_grpc_access_log","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.TcpGrpcAccessLogConfig",
-		"common_config":{"log_name":"tcp_envoy_accesslog",` + toLogs + `,"buffer_flush_interval":"0.02s"}}}`
-	otelLog = `{"name":"envoy.access_loggers.open_telemetry","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig",
-		"common_config":{"log_name":"otel_envoy_accesslog",` + toLogs + `,"buffer_flush_interval":"0.02s","filter_state_objects_to_log":["upstream_peer"]},
+	tcpALSLoggerJSON = `{"name":"envoy.tcp_grpc_access_log","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.grpc.v3.TcpGrpcAccessLogConfig",
+		"common_config":{"log_name":"tcp_envoy_accesslog",` + grpcServiceJSON + `,"buffer_flush_interval":"0.02s"}}}`
+	otelLoggerJSON = `{"name":"envoy.access_loggers.open_telemetry","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.open_telemetry.v3.OpenTelemetryAccessLogConfig",
+		"common_config":{"log_name":"otel_envoy_accesslog",` + grpcServiceJSON + `,"buffer_flush_interval":"0.02s","filter_state_objects_to_log":["upstream_peer"]},
 		"body":{"string_value":"%REQ(:METHOD)% %RESPONSE_CODE% %REQ(none)%"},
 		"attributes":{"values":[{"key":"path","value":{"string_value":"%REQ(:PATH)%"}},{"key":"n","value":{"int_value":"7"}},
 			{"key":"peer","value":{"kvlist_value":{"values":[{"key":"name","value":{"string_value":"%FILTER_STATE(upstream_peer:FIELD:workload)%"}}]}}}]}}}`
 )
 
 // otelOverHTTP is the same logger with another way to its collector.
-var otelOverHTTP = strings.NewReplacer(toLogs+`,`, ``,
-	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"}},"body":`).Replace(otelLog)
+var otelHTTPLoggerJSON = strings.NewReplacer(grpcServiceJSON+`,`, ``,
+	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"}},"body":`).Replace(otelLoggerJSON)
 
 type headerLines map[string]string
 
@@ -180,14 +180,16 @@ func (h headerLines) Lines(yield func(string, string) bool) {
 	}
 }
 
-type ofRequest struct{}
+type fakeRequestMetadata struct{}
 
-func (ofRequest) Lookup(telemetry.MetadataSource, string, []string) *structpb.Value { return nil }
-func (ofRequest) Namespaces(yield func(string, *structpb.Struct) bool) {
+func (fakeRequestMetadata) Lookup(telemetry.MetadataSource, string, []string) *structpb.Value {
+	return nil
+}
+func (fakeRequestMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 	yield("envoy.filters.http.rbac", &structpb.Struct{Fields: map[string]*structpb.Value{"shadow": structpb.NewStringValue("denied")}})
 }
 
-func request() telemetry.Record {
+func sampleRecord() telemetry.Record {
 	return telemetry.Record{
 		Start: time.Unix(1_700_000_000, 5), Duration: telemetry.Took(3 * time.Millisecond), Protocol: telemetry.HTTP11,
 		Method: "POST", Path: "/a\xff", Authority: "reviews", RequestID: "id-1", ResponseCode: 503, ResponseCodeDetails: "via_upstream",
@@ -196,25 +198,25 @@ func request() telemetry.Record {
 		DownstreamRemote: netip.MustParseAddrPort("10.0.0.1:4321"), DownstreamLocal: netip.MustParseAddrPort("10.96.0.1:80"),
 		UpstreamHost: "envoy://connect_originate/10.0.0.2:8080", UpstreamAddress: netip.MustParseAddrPort("10.0.0.2:8080"), UpstreamCluster: "c", Attempts: 2,
 		BytesReceived: 11, BytesSent: 22, PeerPrincipal: "spiffe://x", Destination: &telemetry.Peer{Workload: "reviews-v1"},
-		TraceID: "0102030405060708090a0b0c0d0e0f10", SpanID: "0102030405060708", Metadata: ofRequest{},
+		TraceID: "0102030405060708090a0b0c0d0e0f10", SpanID: "0102030405060708", Metadata: fakeRequestMetadata{},
 		Timing: telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond)},
 	}
 }
 
-func compiled(t *testing.T, s *Services, loggers ...string) *Logs {
+func mustCompileLoggers(t *testing.T, s *Services, loggers ...string) *Logs {
 	t.Helper()
 	var list []*accesslogv3.AccessLog
 	for _, l := range loggers {
-		list = append(list, parse(t, l))
+		list = append(list, parseAccessLog(t, l))
 	}
-	logs, unhonoured := Compile(list, Outputs{Services: s}, format.Options{})
-	if len(unhonoured) > 0 {
-		t.Fatal(unhonoured)
+	logs, unsupported := Compile(list, Outputs{Services: s}, format.Options{})
+	if len(unsupported) > 0 {
+		t.Fatal(unsupported)
 	}
 	return logs
 }
 
-func listen(t *testing.T) net.Listener {
+func listenLoopback(t *testing.T) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -224,27 +226,27 @@ func listen(t *testing.T) net.Listener {
 }
 
 // What an access log service gets: who logs, once per stream, and entries with Envoy's fields; HTTP and TCP on streams of their own.
-func TestAccessLogService(t *testing.T) {
-	l, c := listen(t), &collectors{}
-	c.serve(t, l)
-	s := services(t, l.Addr().String(), ServiceOptions{})
-	compiled(t, s, httpALS) // a second listener with the same logger shares the stream
-	logs := compiled(t, s, httpALS, tcpALS)
-	r := request()
+func TestALSEntriesMatchEnvoy(t *testing.T) {
+	l, c := listenLoopback(t), &fakeCollector{}
+	c.serveGRPC(t, l)
+	s := newTestServices(t, l.Addr().String(), ServiceOptions{})
+	mustCompileLoggers(t, s, httpALSLoggerJSON) // a second listener with the same logger shares the stream
+	logs := mustCompileLoggers(t, s, httpALSLoggerJSON, tcpALSLoggerJSON)
+	r := sampleRecord()
 	logs.Log(&r)
 	s.Close(t.Context())
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.streams) != 2 || len(c.http) != 1 || len(c.tcp) != 1 {
-		t.Fatalf("%d streams, %d HTTP and %d TCP entries, want 2, 1 and 1; counts %+v", len(c.streams), len(c.http), len(c.tcp), s.Counts())
+	if len(c.streamIDs) != 2 || len(c.httpEntries) != 1 || len(c.tcpEntries) != 1 {
+		t.Fatalf("%d streams, %d HTTP and %d TCP entries, want 2, 1 and 1; counts %+v", len(c.streamIDs), len(c.httpEntries), len(c.tcpEntries), s.Counts())
 	}
-	for _, id := range c.streams {
+	for _, id := range c.streamIDs {
 		if id.GetNode().GetId() != "waypoint~1" || !strings.HasSuffix(id.GetLogName(), "_envoy_accesslog") {
 			t.Errorf("identifier %v", id)
 		}
 	}
-	e := c.http[0]
+	e := c.httpEntries[0]
 	p := e.GetCommonProperties()
 	for name, ok := range map[string]bool{
 		"protocol": e.GetProtocolVersion() == datav3.HTTPAccessLogEntry_HTTP11, "method": e.GetRequest().GetRequestMethod() == corev3.RequestMethod_POST,
@@ -272,7 +274,7 @@ func TestAccessLogService(t *testing.T) {
 	if err := p.GetFilterStateObjects()["upstream_peer"].UnmarshalTo(&peer); err != nil || peer.Fields["workload"].GetStringValue() != "reviews-v1" {
 		t.Errorf("upstream_peer is %v, %v", &peer, err)
 	}
-	if got := c.tcp[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
+	if got := c.tcpEntries[0].GetConnectionProperties(); got.GetReceivedBytes() != 11 || got.GetSentBytes() != 22 {
 		t.Errorf("TCP: %v", got)
 	}
 	if got := s.Counts(); got != (ServiceCounts{Sent: 2}) {
@@ -281,14 +283,14 @@ func TestAccessLogService(t *testing.T) {
 }
 
 // What a collector gets: body and attributes by their formats, the trace, who logs, and the headers that are configured.
-func TestOpenTelemetry(t *testing.T) {
-	l, c := listen(t), &collectors{}
-	c.serve(t, l)
-	s := services(t, l.Addr().String(), ServiceOptions{})
-	r := request()
-	log := compiled(t, s, strings.Replace(otelLog, `"0.02s"`, `"60s"`, 1)) // one batch, at the end
+func TestOTLPLogsOverGRPC(t *testing.T) {
+	l, c := listenLoopback(t), &fakeCollector{}
+	c.serveGRPC(t, l)
+	s := newTestServices(t, l.Addr().String(), ServiceOptions{})
+	r := sampleRecord()
+	log := mustCompileLoggers(t, s, strings.Replace(otelLoggerJSON, `"0.02s"`, `"60s"`, 1)) // one batch, at the end
 	log.Log(&r)
-	old := request()
+	old := sampleRecord()
 	old.TraceID = old.TraceID[16:] // Zipkin's first ids had 64 bits
 	log.Log(&old)
 	s.Close(t.Context())
@@ -323,7 +325,7 @@ func TestOpenTelemetry(t *testing.T) {
 }
 
 // The same over HTTP, to a collector that is restarting: the batch comes again. With tags, and with what the environment says of us.
-func TestOpenTelemetryHTTP(t *testing.T) {
+func TestOTLPLogsOverHTTP(t *testing.T) {
 	requests, export := 0, &logspb.ExportLogsServiceRequest{}
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if requests++; requests == 1 {
@@ -339,19 +341,19 @@ func TestOpenTelemetryHTTP(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	s := services(t, server.Listener.Addr().String(), ServiceOptions{})
-	logger := strings.NewReplacer(toLogs+`,`, ``, `"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"},
+	s := newTestServices(t, server.Listener.Addr().String(), ServiceOptions{})
+	logger := strings.NewReplacer(grpcServiceJSON+`,`, ``, `"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"},
 		"request_headers_to_add":[{"header":{"key":"X-Tenant","value":"blue"}}]},
 		"resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],"resource_attributes":{"values":[{"key":"own","value":{"string_value":"yes"}}]},
-		"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}},{"tag":"none","request_header":{"name":"x-none"}},{"tag":"code","value":"%RESPONSE_CODE%"}],"body":`).Replace(otelLog)
+		"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}},{"tag":"none","request_header":{"name":"x-none"}},{"tag":"code","value":"%RESPONSE_CODE%"}],"body":`).Replace(otelLoggerJSON)
 	env := func(name string) (string, bool) {
 		return "service.version=7, tier=gold", name == "OTEL_RESOURCE_ATTRIBUTES"
 	}
-	logs, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, logger)}, Outputs{Services: s}, format.Options{Env: env})
-	if len(unhonoured) > 0 {
-		t.Fatal(unhonoured)
+	logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, logger)}, Outputs{Services: s}, format.Options{Env: env})
+	if len(unsupported) > 0 {
+		t.Fatal(unsupported)
 	}
-	r := request()
+	r := sampleRecord()
 	logs.Log(&r)
 	s.Close(t.Context())
 	if got := s.Counts(); got != (ServiceCounts{Sent: 1}) || requests != 2 {
@@ -370,12 +372,12 @@ func TestOpenTelemetryHTTP(t *testing.T) {
 }
 
 // A service that reads nothing makes nobody wait: what does not fit is dropped and counted, and memory is bounded.
-func TestStalledService(t *testing.T) {
-	l, c := listen(t), &collectors{stall: make(chan struct{})}
-	c.serve(t, l)
-	s := services(t, l.Addr().String(), ServiceOptions{Buffer: 64 << 10, Timeout: 100 * time.Millisecond, Keep: time.Second})
-	logs := compiled(t, s, httpALS)
-	r := request()
+func TestStalledServiceDoesNotBlock(t *testing.T) {
+	l, c := listenLoopback(t), &fakeCollector{stall: make(chan struct{})}
+	c.serveGRPC(t, l)
+	s := newTestServices(t, l.Addr().String(), ServiceOptions{Buffer: 64 << 10, Timeout: 100 * time.Millisecond, Keep: time.Second})
+	logs := mustCompileLoggers(t, s, httpALSLoggerJSON)
+	r := sampleRecord()
 	const n = 1000
 	for range n { // if one of them waited for the service, this would never end: it reads nothing until stall is closed
 		logs.Log(&r)
@@ -393,16 +395,16 @@ func TestStalledService(t *testing.T) {
 }
 
 // The log says that entries wait for a service, and why, and how many are lost in the end, whatever its protocol.
-func TestWhyEntriesAreLost(t *testing.T) {
+func TestDeliveryFailuresAreLogged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for name, logger := range map[string]string{"ALS": httpALS, "OpenTelemetry": otelLog, "OpenTelemetry over HTTP": otelOverHTTP} {
-			out := &safeBuffer{}
-			s := services(t, "", ServiceOptions{Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil))})
+		for name, logger := range map[string]string{"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON} {
+			out := &syncBuffer{}
+			s := newTestServices(t, "", ServiceOptions{Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil))})
 			s.opts.Dial = func(string) (Dialer, error) {
 				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
 			}
-			r := request()
-			compiled(t, s, logger).Log(&r)
+			r := sampleRecord()
+			mustCompileLoggers(t, s, logger).Log(&r)
 			s.Close(t.Context())
 			wait, lost, _ := strings.Cut(out.String(), "\n")
 			if !strings.Contains(wait, `msg="failed to send log entries to the log service; retrying" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
@@ -417,12 +419,12 @@ func TestWhyEntriesAreLost(t *testing.T) {
 }
 
 // A service that is not there, or is busy, or dies, gets each entry when it is back.
-func TestServiceComesBack(t *testing.T) {
-	for name, logger := range map[string]string{"ALS": httpALS, "OpenTelemetry": otelLog, "OpenTelemetry over HTTP": otelOverHTTP} {
+func TestEntriesDeliveredAfterServiceRecovers(t *testing.T) {
+	for name, logger := range map[string]string{"ALS": httpALSLoggerJSON, "OpenTelemetry": otelLoggerJSON, "OpenTelemetry over HTTP": otelHTTPLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			var at atomic.Pointer[string] // nil while it is away: a port that was closed may be somebody else's by then
-			c, s, connected := &collectors{}, services(t, "", ServiceOptions{}), &atomic.Int32{}
+			c, s, connected := &fakeCollector{}, newTestServices(t, "", ServiceOptions{}), &atomic.Int32{}
 			defer s.Close(t.Context())
 			s.opts.Dial = func(string) (Dialer, error) {
 				return func(ctx context.Context) (net.Conn, error) {
@@ -433,23 +435,23 @@ func TestServiceComesBack(t *testing.T) {
 					c, err := (&net.Dialer{}).DialContext(ctx, "tcp", *addr)
 					if err == nil {
 						connected.Add(1)
-						c = &closing{Conn: c, closed: sync.OnceFunc(func() { connected.Add(-1) })}
+						c = &closeNotifyConn{Conn: c, onClose: sync.OnceFunc(func() { connected.Add(-1) })}
 					}
 					return c, err
 				}, nil
 			}
-			logs, r, n := compiled(t, s, logger), request(), 0
+			logs, r, n := mustCompileLoggers(t, s, logger), sampleRecord(), 0
 			for _, busy := range []int{0, 2, 0} { // requests that it refuses before it takes one
 				for range 10 {
 					logs.Log(&r)
 					time.Sleep(10 * time.Millisecond) // several batches wait
 					n++
 				}
-				l := listen(t)
+				l := listenLoopback(t)
 				at.Store(new(l.Addr().String()))
-				c.busy.Store(int32(busy))
-				stop := c.serveAny(t, l, name == "OpenTelemetry over HTTP")
-				waitFor(t, func() bool { return c.entries() == n && s.Counts().Sent == uint64(n) }) // without its answer a batch would come twice
+				c.busyResponsesLeft.Store(int32(busy))
+				stop := c.serveGRPCOrHTTP(t, l, name == "OpenTelemetry over HTTP")
+				waitFor(t, func() bool { return c.entryCount() == n && s.Counts().Sent == uint64(n) }) // without its answer a batch would come twice
 				at.Store(nil)
 				stop()
 				waitFor(t, func() bool { return connected.Load() == 0 }) // an access log service acknowledges nothing: what it is sent as it dies is lost
@@ -462,30 +464,30 @@ func TestServiceComesBack(t *testing.T) {
 }
 
 // closing tells when its user closes a connection.
-type closing struct {
+type closeNotifyConn struct {
 	net.Conn
-	closed func()
+	onClose func()
 }
 
-func (c *closing) Close() error {
-	c.closed()
+func (c *closeNotifyConn) Close() error {
+	c.onClose()
 	return c.Conn.Close()
 }
 
 // What a collector rejects of a batch is counted as such, and the rest as sent. Nothing is sent again, and the log has the collector's words.
-func TestPartialSuccess(t *testing.T) {
-	for name, logger := range map[string]string{"gRPC": otelLog, "HTTP": otelOverHTTP} {
+func TestOTLPPartialSuccessIsCounted(t *testing.T) {
+	for name, logger := range map[string]string{"gRPC": otelLoggerJSON, "HTTP": otelHTTPLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
-			l, c, out := listen(t), &collectors{rejects: 3}, &safeBuffer{}
-			defer c.serveAny(t, l, name == "HTTP")()
-			s := services(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
-			logs, r := compiled(t, s, strings.Replace(logger, `"0.02s"`, `"10s"`, 1)), request()
+			l, c, out := listenLoopback(t), &fakeCollector{rejectsPerExport: 3}, &syncBuffer{}
+			defer c.serveGRPCOrHTTP(t, l, name == "HTTP")()
+			s := newTestServices(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
+			logs, r := mustCompileLoggers(t, s, strings.Replace(logger, `"0.02s"`, `"10s"`, 1)), sampleRecord()
 			for range 10 {
 				logs.Log(&r)
 			}
 			s.Close(t.Context())
-			if got := s.Counts(); got != (ServiceCounts{Sent: 7, Failed: 3, Rejected: 3}) || c.entries() != 10 {
-				t.Errorf("counts %+v, of %d entries", got, c.entries())
+			if got := s.Counts(); got != (ServiceCounts{Sent: 7, Failed: 3, Rejected: 3}) || c.entryCount() != 10 {
+				t.Errorf("counts %+v, of %d entries", got, c.entryCount())
 			}
 			if !strings.Contains(out.String(), "too old") || !strings.Contains(out.String(), "lost=3") {
 				t.Errorf("logged %s", out)
@@ -495,14 +497,14 @@ func TestPartialSuccess(t *testing.T) {
 }
 
 // A log service that does not know the method, or does not let us in, ends each stream at once. The log says why nothing arrives.
-func TestServiceRefusesStreams(t *testing.T) {
-	l, out := listen(t), &safeBuffer{}
+func TestRejectedStreamIsLogged(t *testing.T) {
+	l, out := listenLoopback(t), &syncBuffer{}
 	server := grpc.NewServer() // without any service
 	go func() { _ = server.Serve(l) }()
 	defer server.Stop()
-	s := services(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
+	s := newTestServices(t, l.Addr().String(), ServiceOptions{Log: slog.New(slog.NewTextHandler(out, nil))})
 	defer s.Close(t.Context())
-	logs, r := compiled(t, s, httpALS), request()
+	logs, r := mustCompileLoggers(t, s, httpALSLoggerJSON), sampleRecord()
 	waitFor(t, func() bool {
 		logs.Log(&r)
 		return strings.Contains(out.String(), "dropped log entries") && strings.Contains(out.String(), "Unimplemented")
@@ -510,42 +512,42 @@ func TestServiceRefusesStreams(t *testing.T) {
 }
 
 // mute is a connection whose other end may vanish without a word, as with its node: what is written then is lost, and nothing comes.
-type mute struct {
+type blackholeConn struct {
 	net.Conn
-	vanished *atomic.Bool
+	discardWrites *atomic.Bool
 }
 
-func (m mute) Write(p []byte) (int, error) {
-	if m.vanished.Load() {
+func (m blackholeConn) Write(p []byte) (int, error) {
+	if m.discardWrites.Load() {
 		return len(p), nil
 	}
 	return m.Conn.Write(p)
 }
 
 // A service that vanishes does not keep its connection: entries come to another endpoint.
-func TestServiceVanishes(t *testing.T) {
-	for name, logger := range map[string]string{"als": httpALS, "otel": otelLog} {
+func TestUnresponsiveServiceIsRedialed(t *testing.T) {
+	for name, logger := range map[string]string{"als": httpALSLoggerJSON, "otel": otelLoggerJSON} {
 		t.Run(name, func(t *testing.T) {
-			l, c := listen(t), &collectors{}
-			c.serve(t, l)
-			s := services(t, l.Addr().String(), ServiceOptions{Timeout: 300 * time.Millisecond})
+			l, c := listenLoopback(t), &fakeCollector{}
+			c.serveGRPC(t, l)
+			s := newTestServices(t, l.Addr().String(), ServiceOptions{Timeout: 300 * time.Millisecond})
 			defer s.Close(t.Context())
 			dial, last := s.opts.Dial, &atomic.Pointer[atomic.Bool]{}
 			s.opts.Dial = func(cluster string) (Dialer, error) {
 				d, err := dial(cluster)
 				return func(ctx context.Context) (net.Conn, error) {
 					conn, err := d(ctx)
-					m := mute{conn, &atomic.Bool{}}
-					last.Store(m.vanished)
+					m := blackholeConn{conn, &atomic.Bool{}}
+					last.Store(m.discardWrites)
 					return m, err
 				}, err
 			}
-			logs, r := compiled(t, s, logger), request()
+			logs, r := mustCompileLoggers(t, s, logger), sampleRecord()
 			r.RequestHeaders = headerLines{"user-agent": strings.Repeat("x", 30_000)} // a stream of entries learns that nobody reads when its window is full
 			arrived := func() int {
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				return len(c.http) + len(c.exports)
+				return len(c.httpEntries) + len(c.exports)
 			}
 			arrives := func() {
 				before := arrived()
@@ -563,34 +565,34 @@ func TestServiceVanishes(t *testing.T) {
 }
 
 // The connection ends when nothing is logged any more, and comes back with the next entry.
-func TestIdleService(t *testing.T) {
-	l, c := listen(t), &collectors{}
-	c.serve(t, l)
-	s := services(t, l.Addr().String(), ServiceOptions{Idle: 20 * time.Millisecond})
+func TestIdleServiceConnectionIsClosed(t *testing.T) {
+	l, c := listenLoopback(t), &fakeCollector{}
+	c.serveGRPC(t, l)
+	s := newTestServices(t, l.Addr().String(), ServiceOptions{Idle: 20 * time.Millisecond})
 	defer s.Close(t.Context())
-	logs := compiled(t, s, httpALS)
-	r := request()
+	logs := mustCompileLoggers(t, s, httpALSLoggerJSON)
+	r := sampleRecord()
 	waitFor(t, func() bool {
 		logs.Log(&r)
 		time.Sleep(500 * time.Millisecond)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return len(c.streams) >= 2
+		return len(c.streamIDs) >= 2
 	})
 }
 
-func TestServicesRefused(t *testing.T) {
-	s := services(t, "127.0.0.1:1", ServiceOptions{})
+func TestInvalidServiceConfigIsReported(t *testing.T) {
+	s := newTestServices(t, "127.0.0.1:1", ServiceOptions{})
 	for _, c := range []struct{ log, want string }{
-		{strings.Replace(httpALS, "logs.default.svc", "x", 1), `common_config.grpc_service: envoy_grpc.cluster_name "outbound|9000||x": no such cluster`},
-		{strings.Replace(httpALS, `"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"}`, `"google_grpc":{"target_uri":"x","stat_prefix":"x"}`, 1), "google_grpc is not supported"},
-		{strings.Replace(otelLog, "%REQ(:PATH)%", "%NOPE%", 1), "log_format: operator %NOPE%"},
+		{strings.Replace(httpALSLoggerJSON, "logs.default.svc", "x", 1), `common_config.grpc_service: envoy_grpc.cluster_name "outbound|9000||x": no such cluster`},
+		{strings.Replace(httpALSLoggerJSON, `"envoy_grpc":{"cluster_name":"outbound|9000||logs.default.svc"}`, `"google_grpc":{"target_uri":"x","stat_prefix":"x"}`, 1), "google_grpc is not supported"},
+		{strings.Replace(otelLoggerJSON, "%REQ(:PATH)%", "%NOPE%", 1), "log_format: operator %NOPE%"},
 	} {
-		if _, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, c.log)}, Outputs{Services: s}, format.Options{}); !strings.Contains(strings.Join(unhonoured, "\n"), c.want) {
-			t.Errorf("reported %q, want %q in it", unhonoured, c.want)
+		if _, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, c.log)}, Outputs{Services: s}, format.Options{}); !strings.Contains(strings.Join(unsupported, "\n"), c.want) {
+			t.Errorf("reported %q, want %q in it", unsupported, c.want)
 		}
 	}
-	if logs, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, httpALS)}, Outputs{}, format.Options{}); len(unhonoured) == 0 || !logs.Empty() {
+	if logs, unsupported := Compile([]*accesslogv3.AccessLog{parseAccessLog(t, httpALSLoggerJSON)}, Outputs{}, format.Options{}); len(unsupported) == 0 || !logs.Empty() {
 		t.Error("a log service without any way to it compiled")
 	}
 }

@@ -8,12 +8,12 @@ import (
 
 // activation gives an expression its variables: one record. The values that it gives out are only valid while the expression runs.
 type activation struct {
-	env *Env
-	r   *telemetry.Record
+	env    *Env
+	record *telemetry.Record
 }
 
 // attributes finds the attributes of a variable that is a map with fixed names; nil for any other name.
-func attributes(variable string) attribute {
+func attributeFuncFor(variable string) attributeFunc {
 	switch variable {
 	case "request":
 		return requestAttribute
@@ -39,27 +39,27 @@ func isVariable(name string) bool {
 	case "metadata", "filter_state", "upstream_filter_state", "node", "downstream_peer", "upstream_peer":
 		return true
 	}
-	return attributes(name) != nil
+	return attributeFuncFor(name) != nil
 }
 
 // ResolveName implements interpreter.Activation.
 func (a *activation) ResolveName(name string) (any, bool) {
 	switch name {
 	case "metadata":
-		return mapping{metadataMap{a.r, telemetry.MetadataRequest}}, true
+		return lazyMap{metadataMap{a.record, telemetry.MetadataRequest}}, true
 	case "filter_state", "upstream_filter_state":
 		// Of the upstream's filter state only the peers are known, and these are in the record.
-		return mapping{stateMap{a.r}}, true
+		return lazyMap{filterStateMap{a.record}}, true
 	case "node":
-		return a.env.nodeVal, true
+		return a.env.nodeValue, true
 	case "downstream_peer", "upstream_peer":
-		if p, _ := a.r.StatePeer(name); p != nil {
-			return mapping{peerMap{p}}, true
+		if p, _ := a.record.StatePeer(name); p != nil {
+			return lazyMap{peerMap{p}}, true
 		}
 		return nil, false
 	}
-	if get := attributes(name); get != nil {
-		return mapping{group{a, get}}, true
+	if get := attributeFuncFor(name); get != nil {
+		return lazyMap{attributeMap{a, get}}, true
 	}
 	return nil, false
 }

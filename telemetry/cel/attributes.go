@@ -13,18 +13,18 @@ import (
 )
 
 // attribute finds one attribute of a group. v is nil if the record has none; known is false for a name that no record has.
-type attribute func(a *activation, name string) (v ref.Val, known bool)
+type attributeFunc func(a *activation, name string) (v ref.Val, known bool)
 
-func text(s string, ok bool) (ref.Val, bool) {
+func optionalString(s string, ok bool) (ref.Val, bool) {
 	if !ok {
 		return nil, true
 	}
 	return types.String(s), true
 }
 
-func ifSet(s string) (ref.Val, bool) { return text(s, s != "") }
+func nonEmptyString(s string) (ref.Val, bool) { return optionalString(s, s != "") }
 
-func duration(d telemetry.Millis) (ref.Val, bool) {
+func optionalDuration(d telemetry.Millis) (ref.Val, bool) {
 	v, ok := d.Get()
 	if !ok {
 		return nil, true
@@ -33,14 +33,14 @@ func duration(d telemetry.Millis) (ref.Val, bool) {
 }
 
 func requestAttribute(a *activation, name string) (ref.Val, bool) {
-	r := a.r
+	r := a.record
 	header := func(name string) (ref.Val, bool) {
 		v, ok := r.RequestHeader(name)
-		return text(v, ok)
+		return optionalString(v, ok)
 	}
 	switch name {
 	case "headers":
-		return mapping{&headers{r.RequestHeaders, r.RequestHeader}}, true
+		return lazyMap{&headerMap{r.RequestHeaders, r.RequestHeader}}, true
 	case "headers_bytes":
 		return types.Int(telemetry.HeaderSize(r.RequestHeaders)), true
 	case "time":
@@ -57,20 +57,20 @@ func requestAttribute(a *activation, name string) (ref.Val, bool) {
 	case "total_size":
 		return types.Int(r.BytesReceived) + types.Int(telemetry.HeaderSize(r.RequestHeaders)), true
 	case "duration":
-		return duration(r.Duration)
+		return optionalDuration(r.Duration)
 	case "protocol":
-		return ifSet(string(r.Protocol))
+		return nonEmptyString(string(r.Protocol))
 	case "path":
 		return header(":path")
 	case "url_path":
 		v, ok := r.RequestHeader(":path")
 		v, _, _ = strings.Cut(v, "?")
-		return text(v, ok || r.Protocol != "")
+		return optionalString(v, ok || r.Protocol != "")
 	case "query":
 		v, ok := r.RequestHeader(":path")
 		_, v, _ = strings.Cut(v, "?")
 		v, _, _ = strings.Cut(v, "#")
-		return text(v, ok || r.Protocol != "")
+		return optionalString(v, ok || r.Protocol != "")
 	case "host":
 		return header(":authority")
 	case "scheme":
@@ -88,7 +88,7 @@ func requestAttribute(a *activation, name string) (ref.Val, bool) {
 }
 
 func responseAttribute(a *activation, name string) (ref.Val, bool) {
-	r := a.r
+	r := a.record
 	size := telemetry.HeaderSize
 	switch name {
 	case "code":
@@ -97,17 +97,17 @@ func responseAttribute(a *activation, name string) (ref.Val, bool) {
 		}
 		return types.Int(r.ResponseCode), true
 	case "code_details":
-		return ifSet(r.ResponseCodeDetails)
+		return nonEmptyString(r.ResponseCodeDetails)
 	case "size":
 		return types.Int(r.BytesSent), true
 	case "total_size":
 		return types.Int(r.BytesSent) + types.Int(size(r.ResponseHeaders)+size(r.ResponseTrailers)), true
 	case "headers":
-		return mapping{&headers{r.ResponseHeaders, r.ResponseHeader}}, true
+		return lazyMap{&headerMap{r.ResponseHeaders, r.ResponseHeader}}, true
 	case "headers_bytes":
 		return types.Int(size(r.ResponseHeaders)), true
 	case "trailers":
-		return mapping{&headers{r.ResponseTrailers, r.ResponseTrailer}}, true
+		return lazyMap{&headerMap{r.ResponseTrailers, r.ResponseTrailer}}, true
 	case "flags":
 		return types.Int(r.Flags.Bits()), true
 	case "grpc_status":
@@ -117,42 +117,42 @@ func responseAttribute(a *activation, name string) (ref.Val, bool) {
 		}
 		return types.Int(code), true
 	case "backend_latency":
-		return duration(r.BackendLatency())
+		return optionalDuration(r.BackendLatency())
 	}
 	return nil, false
 }
 
 func connectionAttribute(a *activation, name string) (ref.Val, bool) {
-	r := a.r
+	r := a.record
 	switch name {
 	case "mtls":
 		return types.Bool(r.PeerPrincipal != "" && r.LocalPrincipal != ""), true
 	case "requested_server_name":
-		return text(r.RequestedServerName, true)
+		return optionalString(r.RequestedServerName, true)
 	case "id":
 		if r.ConnectionID == 0 {
 			return nil, true
 		}
 		return types.Uint(r.ConnectionID), true
 	case "termination_details":
-		return ifSet(r.ConnectionTerminationDetails)
+		return nonEmptyString(r.ConnectionTerminationDetails)
 	case "uri_san_peer_certificate":
-		return ifSet(r.PeerPrincipal)
+		return nonEmptyString(r.PeerPrincipal)
 	case "uri_san_local_certificate":
-		return ifSet(r.LocalPrincipal)
+		return nonEmptyString(r.LocalPrincipal)
 	}
-	return handshakeAttribute(r.TLS, name)
+	return tlsAttribute(r.TLS, name)
 }
 
 // handshakeAttribute is what a TLS handshake proved of the other side. t is nil without one.
-func handshakeAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
+func tlsAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
 	var get func(*x509.Certificate) string
 	switch name {
 	case "tls_version":
 		if t == nil || t.State == nil {
 			return nil, true
 		}
-		return ifSet(t.Version())
+		return nonEmptyString(t.Version())
 	case "subject_peer_certificate":
 		c := t.Peer()
 		if c == nil {
@@ -182,23 +182,23 @@ func handshakeAttribute(t *telemetry.TLS, name string) (ref.Val, bool) {
 	if c == nil {
 		return nil, true
 	}
-	return ifSet(get(c))
+	return nonEmptyString(get(c))
 }
 
 func upstreamAttribute(a *activation, name string) (ref.Val, bool) {
-	r := a.r
+	r := a.record
 	switch name {
 	case "address":
-		return ifSet(r.UpstreamHost)
+		return nonEmptyString(r.UpstreamHost)
 	case "port":
 		if r.UpstreamInternal() {
 			return nil, true // an address inside of Envoy has no port
 		}
-		return port(r.UpstreamAddress)
+		return portValue(r.UpstreamAddress)
 	case "local_address":
-		return ifSet(r.UpstreamLocal())
+		return nonEmptyString(r.UpstreamLocal())
 	case "transport_failure_reason":
-		return text(r.UpstreamTransportFailureReason, r.UpstreamHost != "")
+		return optionalString(r.UpstreamTransportFailureReason, r.UpstreamHost != "")
 	case "request_attempt_count":
 		return types.Uint(r.Attempts), true
 	case "locality":
@@ -206,27 +206,27 @@ func upstreamAttribute(a *activation, name string) (ref.Val, bool) {
 		case r.UpstreamHost == "":
 			return nil, true
 		case p == nil:
-			return localityObject("", "", ""), true
+			return localityMap("", "", ""), true
 		default:
-			return localityObject(p.Region, p.Zone, ""), true
+			return localityMap(p.Region, p.Zone, ""), true
 		}
 	case "cx_pool_ready_duration":
-		return duration(r.PoolReady())
+		return optionalDuration(r.PoolReady())
 	}
 	if r.Link == nil {
-		return handshakeAttribute(nil, name)
+		return tlsAttribute(nil, name)
 	}
-	return handshakeAttribute(r.Link.TLS, name)
+	return tlsAttribute(r.Link.TLS, name)
 }
 
-func addressText(a netip.AddrPort) (ref.Val, bool) {
+func addressValue(a netip.AddrPort) (ref.Val, bool) {
 	if !a.IsValid() {
 		return nil, true
 	}
 	return types.String(a.String()), true
 }
 
-func port(a netip.AddrPort) (ref.Val, bool) {
+func portValue(a netip.AddrPort) (ref.Val, bool) {
 	if !a.IsValid() {
 		return nil, true
 	}
@@ -234,44 +234,44 @@ func port(a netip.AddrPort) (ref.Val, bool) {
 }
 
 func sourceAttribute(a *activation, name string) (ref.Val, bool) {
-	return peerAddress(a.r.DownstreamRemote, name)
+	return addressAttribute(a.record.DownstreamRemote, name)
 }
 
 func destinationAttribute(a *activation, name string) (ref.Val, bool) {
-	return peerAddress(a.r.DownstreamLocal, name)
+	return addressAttribute(a.record.DownstreamLocal, name)
 }
 
-func peerAddress(addr netip.AddrPort, name string) (ref.Val, bool) {
+func addressAttribute(addr netip.AddrPort, name string) (ref.Val, bool) {
 	switch name {
 	case "address":
-		return addressText(addr)
+		return addressValue(addr)
 	case "port":
-		return port(addr)
+		return portValue(addr)
 	}
 	return nil, false
 }
 
 func xdsAttribute(a *activation, name string) (ref.Val, bool) {
-	r := a.r
+	r := a.record
 	switch name {
 	case "node":
-		return a.env.nodeVal, true
+		return a.env.nodeValue, true
 	case "cluster_name":
-		return ifSet(r.UpstreamCluster)
+		return nonEmptyString(r.UpstreamCluster)
 	case "cluster_metadata":
-		return mapping{metadataMap{r, telemetry.MetadataCluster}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataCluster}}, true
 	case "route_name":
-		return text(r.RouteName, r.RouteName != "" || r.VirtualHost != "")
+		return optionalString(r.RouteName, r.RouteName != "" || r.VirtualHost != "")
 	case "route_metadata":
-		return mapping{metadataMap{r, telemetry.MetadataRoute}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataRoute}}, true
 	case "virtual_host_name":
-		return ifSet(r.VirtualHost)
+		return nonEmptyString(r.VirtualHost)
 	case "virtual_host_metadata":
-		return mapping{metadataMap{r, telemetry.MetadataVirtualHost}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataVirtualHost}}, true
 	case "upstream_host_metadata":
-		return mapping{metadataMap{r, telemetry.MetadataUpstreamHost}}, true
+		return lazyMap{metadataMap{r, telemetry.MetadataUpstreamHost}}, true
 	case "filter_chain_name":
-		return text(r.FilterChain, true)
+		return optionalString(r.FilterChain, true)
 	}
 	return nil, false
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-var update = flag.Bool("update", false, "rewrite testdata/cel.txt")
+var updateGolden = flag.Bool("update", false, "rewrite testdata/cel.txt")
 
 type headerList [][2]string
 
@@ -41,14 +41,14 @@ func (h headerList) Lines(yield func(name, value string) bool) {
 	}
 }
 
-type state map[string]string
+type fakeFilterState map[string]string
 
-func (s state) Plain(key string) (string, bool)     { v, ok := s[key]; return v, ok }
-func (s state) Field(string, string) (string, bool) { return "", false }
+func (s fakeFilterState) Plain(key string) (string, bool)     { v, ok := s[key]; return v, ok }
+func (s fakeFilterState) Field(string, string) (string, bool) { return "", false }
 
-type metadata map[string]*structpb.Struct
+type fakeMetadata map[string]*structpb.Struct
 
-func (m metadata) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
+func (m fakeMetadata) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
 	s := m[fmt.Sprint(source)+namespace]
 	if s == nil {
 		return nil
@@ -56,7 +56,7 @@ func (m metadata) Lookup(source telemetry.MetadataSource, namespace string, _ []
 	return structpb.NewStructValue(s)
 }
 
-func (m metadata) Namespaces(yield func(string, *structpb.Struct) bool) {
+func (m fakeMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 	for name, s := range m {
 		if own, ok := strings.CutPrefix(name, fmt.Sprint(telemetry.MetadataRequest)); ok && !yield(own, s) {
 			return
@@ -64,7 +64,7 @@ func (m metadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 	}
 }
 
-func object2(t testing.TB, m map[string]any) *structpb.Struct {
+func mustNewStruct(t testing.TB, m map[string]any) *structpb.Struct {
 	t.Helper()
 	s, err := structpb.NewStruct(m)
 	if err != nil {
@@ -73,7 +73,7 @@ func object2(t testing.TB, m map[string]any) *structpb.Struct {
 	return s
 }
 
-func records(t testing.TB) map[string]*telemetry.Record {
+func sampleRecords(t testing.TB) map[string]*telemetry.Record {
 	return map[string]*telemetry.Record{
 		"empty": {},
 		"get": {
@@ -90,10 +90,10 @@ func records(t testing.TB) map[string]*telemetry.Record {
 			PeerPrincipal: "spiffe://cluster.local/ns/default/sa/curl", LocalPrincipal: "spiffe://cluster.local/ns/default/sa/waypoint",
 			Source:      &telemetry.Peer{Workload: "curl", Namespace: "default", App: "curl", Version: "v2", CanonicalService: "curl"},
 			Destination: &telemetry.Peer{Workload: "reviews-v1", Region: "r1", Zone: "z1"},
-			FilterState: state{"my.key": "mine"},
-			Metadata: metadata{
-				"0envoy.filters.http.jwt_authn": object2(t, map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17, "aud": []any{"a", "b"}}}),
-				"1istio":                        object2(t, map[string]any{"config": "/apis/reviews-route"}),
+			FilterState: fakeFilterState{"my.key": "mine"},
+			Metadata: fakeMetadata{
+				"0envoy.filters.http.jwt_authn": mustNewStruct(t, map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17, "aud": []any{"a", "b"}}}),
+				"1istio":                        mustNewStruct(t, map[string]any{"config": "/apis/reviews-route"}),
 			},
 			Timing: telemetry.Timing{UpstreamFirstTx: telemetry.At(time.Millisecond), UpstreamLastRx: telemetry.At(11 * time.Millisecond)},
 		},
@@ -109,23 +109,23 @@ func records(t testing.TB) map[string]*telemetry.Record {
 	}
 }
 
-func node(t testing.TB) *corev3.Node {
+func sampleNode(t testing.TB) *corev3.Node {
 	return &corev3.Node{
 		Id: "waypoint~10.0.0.9~w~c", Cluster: "waypoint.default", Locality: &corev3.Locality{Zone: "z1"},
-		Metadata: object2(t, map[string]any{"MESH_ID": "mesh", "LABELS": map[string]any{"app": "w"}}),
+		Metadata: mustNewStruct(t, map[string]any{"MESH_ID": "mesh", "LABELS": map[string]any{"app": "w"}}),
 	}
 }
 
 // testdata/cel.txt is the specification. Each case names a record above, an expression, and then what it prints, whether it is
 // true for a filter, what JSON it is, and what is reported when it is compiled.
-func TestExpressions(t *testing.T) {
+func TestExpressionsMatchGolden(t *testing.T) {
 	const file = "testdata/cel.txt"
 	f, err := os.Open(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }() // read only
-	env, recs := NewEnv(node(t)), records(t)
+	env, recs := NewEnv(sampleNode(t)), sampleRecords(t)
 	var out strings.Builder
 	record, cases := "", 0
 	lines := bufio.NewScanner(f)
@@ -145,7 +145,7 @@ func TestExpressions(t *testing.T) {
 			// written anew below
 		default:
 			cases++
-			out.WriteString(line + "\n  => " + describe(env, line, recs[record]) + "\n")
+			out.WriteString(line + "\n  => " + describeResult(env, line, recs[record]) + "\n")
 		}
 	}
 	want, err := os.ReadFile(file)
@@ -155,7 +155,7 @@ func TestExpressions(t *testing.T) {
 	switch {
 	case cases < 40:
 		t.Errorf("only %d cases", cases)
-	case *update:
+	case *updateGolden:
 		if err := os.WriteFile(file, []byte(out.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -169,7 +169,7 @@ func TestExpressions(t *testing.T) {
 	}
 }
 
-func describe(env *Env, expression string, r *telemetry.Record) string {
+func describeResult(env *Env, expression string, r *telemetry.Record) string {
 	p, err := env.Compile(expression)
 	if err != nil {
 		return "refused: " + err.Error()
@@ -193,7 +193,7 @@ func describe(env *Env, expression string, r *telemetry.Record) string {
 }
 
 // One program serves many requests at once.
-func TestConcurrentUse(t *testing.T) {
+func TestProgramIsSafeForConcurrentUse(t *testing.T) {
 	p, err := NewEnv(nil).Compile(`request.path + "!" + string(response.code)`)
 	if err != nil {
 		t.Fatal(err)
@@ -219,7 +219,7 @@ func FuzzCompile(f *testing.F) {
 	for _, s := range []string{"request.path", "1/0", "[1][2]", "request.headers.map(h, h + '!')", "timestamp('x')", "duration('1h') * 2", "'a'.matches('(')", "{'a': 1}.b", "request[1]", "filter_state['x'].y"} {
 		f.Add(s)
 	}
-	env, recs := NewEnv(node(f)), records(f)
+	env, recs := NewEnv(sampleNode(f)), sampleRecords(f)
 	f.Fuzz(func(_ *testing.T, s string) {
 		p, err := env.Compile(s)
 		if err != nil {
@@ -237,7 +237,7 @@ func BenchmarkFilter(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	r := records(b)["denied"]
+	r := sampleRecords(b)["denied"]
 	b.ReportAllocs()
 	for b.Loop() {
 		if !p.Bool(r) {

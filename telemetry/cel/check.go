@@ -15,25 +15,25 @@ import (
 
 // check walks an expression. It returns the attributes in it that no record has. The error names a function that nobody knows:
 // the planner would only find out at run time.
-func check(e ast.Expr) (unavailable []string, err error) {
-	c := checker{}
+func checkExpr(e ast.Expr) (unavailable []string, err error) {
+	c := exprChecker{}
 	c.walk(e, nil)
 	return c.unavailable, c.err
 }
 
-type checker struct {
+type exprChecker struct {
 	unavailable []string
 	err         error
 }
 
-func (c *checker) report(name string) {
+func (c *exprChecker) addUnavailable(name string) {
 	if !slices.Contains(c.unavailable, name) {
 		c.unavailable = append(c.unavailable, name)
 	}
 }
 
 // walk goes through e; locals are the variables of the comprehensions around it.
-func (c *checker) walk(e ast.Expr, locals []string) {
+func (c *exprChecker) walk(e ast.Expr, locals []string) {
 	if e == nil || e.Kind() == ast.UnspecifiedExprKind {
 		return
 	}
@@ -41,11 +41,11 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 	case ast.IdentKind:
 		name := e.AsIdent()
 		if !slices.Contains(locals, name) && !isVariable(name) && !isType(name) {
-			c.report(name)
+			c.addUnavailable(name)
 		}
 	case ast.SelectKind:
 		s := e.AsSelect()
-		if !c.attribute(s.Operand(), s.FieldName(), locals) {
+		if !c.checkAttribute(s.Operand(), s.FieldName(), locals) {
 			c.walk(s.Operand(), locals)
 		}
 	case ast.CallKind:
@@ -58,7 +58,7 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 			c.err = fmt.Errorf("unknown function %q", name)
 		}
 		if call.FunctionName() == operators.Index && len(call.Args()) == 2 && call.Args()[1].Kind() == ast.LiteralKind {
-			if name, ok := call.Args()[1].AsLiteral().(types.String); ok && c.attribute(call.Args()[0], string(name), locals) {
+			if name, ok := call.Args()[1].AsLiteral().(types.String); ok && c.checkAttribute(call.Args()[0], string(name), locals) {
 				return
 			}
 		}
@@ -95,17 +95,17 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 }
 
 // attribute reports operand.name if it is an attribute that no record has. It is true if operand is a variable of ours.
-func (c *checker) attribute(operand ast.Expr, name string, locals []string) bool {
+func (c *exprChecker) checkAttribute(operand ast.Expr, name string, locals []string) bool {
 	if operand.Kind() != ast.IdentKind || slices.Contains(locals, operand.AsIdent()) {
 		return false
 	}
 	variable := operand.AsIdent()
-	get := attributes(variable)
+	get := attributeFuncFor(variable)
 	if get == nil {
 		return false
 	}
-	if _, known := get(&activation{env: &Env{}, r: &telemetry.Record{}}, name); !known {
-		c.report(variable + "." + name)
+	if _, known := get(&activation{env: &Env{}, record: &telemetry.Record{}}, name); !known {
+		c.addUnavailable(variable + "." + name)
 	}
 	return true
 }

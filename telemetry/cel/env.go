@@ -18,25 +18,25 @@ import (
 type Env struct {
 	node *corev3.Node
 
-	mu      sync.Mutex
-	parser  *parser.Parser
-	interp  interpreter.Interpreter
-	regexes []*interpreter.RegexOptimization
-	nodeVal mapping
+	mu                 sync.Mutex
+	parser             *parser.Parser
+	interp             interpreter.Interpreter
+	regexOptimizations []*interpreter.RegexOptimization
+	nodeValue          lazyMap
 }
 
 // NewEnv returns an environment in which xds.node is the given one.
 func NewEnv(node *corev3.Node) *Env { return &Env{node: node} }
 
 // maxExpression bounds an expression, in code points: a hundred times what people write, and a compile time of milliseconds.
-const maxExpression = 16 << 10
+const maxExpressionLength = 16 << 10
 
 // start makes what all expressions share. It is only called when there is one.
-func (e *Env) start() error {
+func (e *Env) initOnce() error {
 	if e.interp != nil {
 		return nil
 	}
-	p, err := parser.NewParser(parser.Macros(parser.AllMacros...), parser.ExpressionSizeCodePointLimit(maxExpression))
+	p, err := parser.NewParser(parser.Macros(parser.AllMacros...), parser.ExpressionSizeCodePointLimit(maxExpressionLength))
 	if err != nil {
 		return err
 	}
@@ -54,13 +54,13 @@ func (e *Env) start() error {
 			return err
 		}
 	}
-	if e.regexes, err = addRegexFunctions(d); err != nil {
+	if e.regexOptimizations, err = addRegexFunctions(d); err != nil {
 		return err
 	}
-	e.regexes = append(e.regexes, interpreter.MatchesRegexOptimization)
+	e.regexOptimizations = append(e.regexOptimizations, interpreter.MatchesRegexOptimization)
 	attributes := interpreter.NewAttributeFactory(containers.DefaultContainer, registry, registry)
 	e.parser = p
-	e.nodeVal = nodeObject(e.node)
+	e.nodeValue = nodeMap(e.node)
 	e.interp = interpreter.NewInterpreter(d, containers.DefaultContainer, registry, registry, attributes)
 	return nil
 }
@@ -74,7 +74,7 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 			p, err = nil, fmt.Errorf("CEL expression %q: %v", expression, r)
 		}
 	}()
-	if err := e.start(); err != nil {
+	if err := e.initOnce(); err != nil {
 		return nil, fmt.Errorf("CEL: %w", err)
 	}
 	parsed, issues := e.parser.Parse(common.NewTextSource(expression))
@@ -82,11 +82,11 @@ func (e *Env) Compile(expression string) (p *Program, err error) {
 		first := list[0]
 		return nil, fmt.Errorf("CEL expression %q, column %d: %s", expression, first.Location.Column()+1, strings.TrimPrefix(first.Message, "Syntax error: "))
 	}
-	names, err := check(parsed.Expr())
+	names, err := checkExpr(parsed.Expr())
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}
-	plan, err := e.interp.NewInterpretable(parsed, interpreter.Optimize(), interpreter.CompileRegexConstants(e.regexes...))
+	plan, err := e.interp.NewInterpretable(parsed, interpreter.Optimize(), interpreter.CompileRegexConstants(e.regexOptimizations...))
 	if err != nil {
 		return nil, fmt.Errorf("CEL expression %q: %w", expression, err)
 	}

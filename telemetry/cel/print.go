@@ -20,7 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 )
 
-var jsonValue = reflect.TypeFor[*structpb.Value]()
+var jsonValueType = reflect.TypeFor[*structpb.Value]()
 
 // appendValue prints a value as Envoy does.
 func appendValue(dst []byte, v ref.Val) []byte {
@@ -35,7 +35,7 @@ func appendValue(dst []byte, v ref.Val) []byte {
 		return appendDouble(dst, float64(v))
 	case types.String:
 		return append(dst, v...)
-	case label:
+	case labelValue:
 		return append(dst, v.String...)
 	case types.Bytes:
 		return append(dst, v...)
@@ -92,13 +92,13 @@ func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 	case types.Bytes:
 		return base64.StdEncoding.AppendEncode(dst, v), true
 	case types.Duration:
-		return appendMessage(dst, durationpb.New(v.Duration)), true
+		return appendProtoJSONString(dst, durationpb.New(v.Duration)), true
 	case types.Timestamp:
-		return appendMessage(dst, timestamppb.New(v.Time)), true
+		return appendProtoJSONString(dst, timestamppb.New(v.Time)), true
 	case types.Null:
 		return append(dst, "null"...), false
 	case types.Double, traits.Mapper, traits.Lister:
-		native, err := v.ConvertToNative(jsonValue)
+		native, err := v.ConvertToNative(jsonValueType)
 		if err != nil {
 			return appendValue(dst, v), true // a map of attributes: Envoy prints its kind, too
 		}
@@ -112,7 +112,7 @@ func appendJSON(dst []byte, v ref.Val) (out []byte, text bool) {
 }
 
 // appendMessage adds a message that is text in JSON. One that JSON does not have, such as a time before the year 1, adds nothing.
-func appendMessage(dst []byte, m proto.Message) []byte {
+func appendProtoJSONString(dst []byte, m proto.Message) []byte {
 	b, err := protojson.Marshal(m)
 	if err != nil {
 		return dst

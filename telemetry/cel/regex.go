@@ -21,15 +21,15 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 		if len(values) != 3 || !ok {
 			return types.NoSuchOverloadErr()
 		}
-		return matched(re, values, func(group func(int) string) ref.Val { return rewritten(string(rewrite), re.NumSubexp(), group) })
+		return withSubmatches(re, values, func(group func(int) string) ref.Val { return expandRewrite(string(rewrite), re.NumSubexp(), group) })
 	},
 	// re.capture(text, expression) is the first group of an expression that all of the text fits.
 	"re.capture": func(re *regexp.Regexp, values []ref.Val) ref.Val {
-		return matched(re, values, func(group func(int) string) ref.Val { return types.String(group(1)) })
+		return withSubmatches(re, values, func(group func(int) string) ref.Val { return types.String(group(1)) })
 	},
 	// re.captureN(text, expression) are all groups, by name, or by number if they have none.
 	"re.captureN": func(re *regexp.Regexp, values []ref.Val) ref.Val {
-		return matched(re, values, func(group func(int) string) ref.Val {
+		return withSubmatches(re, values, func(group func(int) string) ref.Val {
 			groups := map[string]string{}
 			for i, name := range re.SubexpNames()[1:] {
 				if name == "" {
@@ -43,7 +43,7 @@ var regexFunctions = map[string]func(re *regexp.Regexp, values []ref.Val) ref.Va
 }
 
 // matched is what result makes of the groups, or an error if the text does not match.
-func matched(re *regexp.Regexp, values []ref.Val, result func(group func(int) string) ref.Val) ref.Val {
+func withSubmatches(re *regexp.Regexp, values []ref.Val, result func(group func(int) string) ref.Val) ref.Val {
 	text, ok := values[0].(types.String)
 	if !ok {
 		return types.NoSuchOverloadErr()
@@ -60,7 +60,7 @@ func matched(re *regexp.Regexp, values []ref.Val, result func(group func(int) st
 	})
 }
 
-func rewritten(rewrite string, groups int, group func(int) string) ref.Val {
+func expandRewrite(rewrite string, groups int, group func(int) string) ref.Val {
 	var out strings.Builder
 	for {
 		plain, rest, more := strings.Cut(rewrite, `\`)
@@ -92,7 +92,7 @@ func compileRegex(function, expression string) (*regexp.Regexp, error) {
 }
 
 // addRegexFunctions makes the functions known to a dispatcher. What it returns compiles constant expressions once.
-func addRegexFunctions(d interpreter.Dispatcher) (once []*interpreter.RegexOptimization, err error) {
+func addRegexFunctions(d interpreter.Dispatcher) (optimizations []*interpreter.RegexOptimization, err error) {
 	for name, apply := range regexFunctions {
 		err = d.Add(&functions.Overload{Operator: name, Function: func(values ...ref.Val) ref.Val {
 			if len(values) < 2 {
@@ -111,7 +111,7 @@ func addRegexFunctions(d interpreter.Dispatcher) (once []*interpreter.RegexOptim
 		if err != nil {
 			return nil, err
 		}
-		once = append(once, &interpreter.RegexOptimization{Function: name, RegexIndex: 1,
+		optimizations = append(optimizations, &interpreter.RegexOptimization{Function: name, RegexIndex: 1,
 			Factory: func(call interpreter.InterpretableCall, expression string) (interpreter.InterpretableCall, error) {
 				re, err := compileRegex(name, expression)
 				if err != nil {
@@ -122,5 +122,5 @@ func addRegexFunctions(d interpreter.Dispatcher) (once []*interpreter.RegexOptim
 				}), nil
 			}})
 	}
-	return once, nil
+	return optimizations, nil
 }

@@ -17,15 +17,15 @@ import (
 )
 
 // finder is a map that computes what it is asked for. The types below are one each.
-type finder interface {
+type mapSource interface {
 	find(key string) ref.Val // nil: not there
 	keys() []string          // what comprehensions go through; as in Envoy there are none where names are fixed
 }
 
 // mapping makes a CEL map of a finder.
-type mapping struct{ finder }
+type lazyMap struct{ mapSource }
 
-func (m mapping) Find(key ref.Val) (ref.Val, bool) {
+func (m lazyMap) Find(key ref.Val) (ref.Val, bool) {
 	k, ok := key.(types.String)
 	if !ok {
 		return nil, false
@@ -34,35 +34,35 @@ func (m mapping) Find(key ref.Val) (ref.Val, bool) {
 	return v, v != nil
 }
 
-func (m mapping) Get(key ref.Val) ref.Val {
+func (m lazyMap) Get(key ref.Val) ref.Val {
 	if v, ok := m.Find(key); ok {
 		return v
 	}
 	return types.NewErr("no such key: %v", key)
 }
 
-func (m mapping) Contains(key ref.Val) ref.Val {
+func (m lazyMap) Contains(key ref.Val) ref.Val {
 	_, ok := m.Find(key)
 	return types.Bool(ok)
 }
 
-func (m mapping) Size() ref.Val { return types.Int(len(m.keys())) }
+func (m lazyMap) Size() ref.Val { return types.Int(len(m.keys())) }
 
-func (m mapping) Iterator() traits.Iterator {
+func (m lazyMap) Iterator() traits.Iterator {
 	return types.DefaultTypeAdapter.NativeToValue(m.keys()).(traits.Iterable).Iterator()
 }
 
 // whole is a map that %TYPED_CEL% prints with all that is in it.
-type whole interface{ structure() *structpb.Struct }
+type structConverter interface{ toStruct() *structpb.Struct }
 
-func (m mapping) ConvertToNative(t reflect.Type) (any, error) {
-	if w, ok := m.finder.(whole); ok && t == jsonValue {
-		return structpb.NewStructValue(w.structure()), nil
+func (m lazyMap) ConvertToNative(t reflect.Type) (any, error) {
+	if w, ok := m.mapSource.(structConverter); ok && t == jsonValueType {
+		return structpb.NewStructValue(w.toStruct()), nil
 	}
 	return nil, errors.New("CEL attributes cannot be converted to a Go value")
 }
 
-func (m mapping) ConvertToType(t ref.Type) ref.Val {
+func (m lazyMap) ConvertToType(t ref.Type) ref.Val {
 	switch t {
 	case types.MapType:
 		return m
@@ -72,30 +72,30 @@ func (m mapping) ConvertToType(t ref.Type) ref.Val {
 	return types.NewErr("type conversion error from map to %s", t.TypeName())
 }
 
-func (m mapping) Equal(ref.Val) ref.Val { return types.False } // Envoy's maps of attributes are not compared either
-func (m mapping) Type() ref.Type        { return types.MapType }
-func (m mapping) Value() any            { return m }
+func (m lazyMap) Equal(ref.Val) ref.Val { return types.False } // Envoy's maps of attributes are not compared either
+func (m lazyMap) Type() ref.Type        { return types.MapType }
+func (m lazyMap) Value() any            { return m }
 
 // group is request, response, …
-type group struct {
-	in  *activation
-	get attribute
+type attributeMap struct {
+	activation *activation
+	get        attributeFunc
 }
 
-func (g group) find(key string) ref.Val {
-	v, _ := g.get(g.in, key)
+func (g attributeMap) find(key string) ref.Val {
+	v, _ := g.get(g.activation, key)
 	return v
 }
 
-func (g group) keys() []string { return nil }
+func (g attributeMap) keys() []string { return nil }
 
 // headers is a header block.
-type headers struct {
-	lines telemetry.Headers
-	get   func(name string) (string, bool)
+type headerMap struct {
+	headers telemetry.Headers
+	get     func(name string) (string, bool)
 }
 
-func (h *headers) find(key string) ref.Val {
+func (h *headerMap) find(key string) ref.Val {
 	v, ok := h.get(strings.ToLower(key))
 	if !ok {
 		return nil
@@ -103,8 +103,8 @@ func (h *headers) find(key string) ref.Val {
 	return types.String(v)
 }
 
-func (h *headers) keys() []string {
-	lines, ok := h.lines.(telemetry.HeaderLines)
+func (h *headerMap) keys() []string {
+	lines, ok := h.headers.(telemetry.HeaderLines)
 	if !ok {
 		return nil
 	}
@@ -117,7 +117,7 @@ func (h *headers) keys() []string {
 	return out
 }
 
-func (h *headers) structure() *structpb.Struct {
+func (h *headerMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range h.keys() {
 		v, _ := h.get(name) // it is one of them
@@ -128,35 +128,35 @@ func (h *headers) structure() *structpb.Struct {
 
 // metadataMap is an envoy.config.core.v3.Metadata.
 type metadataMap struct {
-	r      *telemetry.Record
+	record *telemetry.Record
 	source telemetry.MetadataSource
 }
 
 func (m metadataMap) find(key string) ref.Val {
 	switch key {
 	case "filter_metadata":
-		return mapping{namespaces(m)}
+		return lazyMap{namespaceMap(m)}
 	case "typed_filter_metadata":
-		return mapping{object{}}
+		return lazyMap{staticMap{}}
 	}
 	return nil
 }
 
 func (m metadataMap) keys() []string { return nil }
 
-func (m metadataMap) structure() *structpb.Struct {
+func (m metadataMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-	if all := namespaces(m).structure(); len(all.GetFields()) > 0 {
+	if all := namespaceMap(m).toStruct(); len(all.GetFields()) > 0 {
 		s.Fields["filter_metadata"] = structpb.NewStructValue(all)
 	}
 	return s
 }
 
 // namespaces are the structs of a Metadata.
-type namespaces metadataMap
+type namespaceMap metadataMap
 
-func (n namespaces) find(key string) ref.Val {
-	v := n.r.MetadataValue(n.source, key, nil)
+func (n namespaceMap) find(key string) ref.Val {
+	v := n.record.MetadataValue(n.source, key, nil)
 	if v == nil {
 		return nil
 	}
@@ -164,54 +164,54 @@ func (n namespaces) find(key string) ref.Val {
 }
 
 // keys are those of the request's own metadata. Nobody goes through that of routes, clusters and endpoints.
-func (n namespaces) keys() (all []string) {
+func (n namespaceMap) keys() (all []string) {
 	if n.source == telemetry.MetadataRequest {
-		for name := range n.r.MetadataNamespaces {
+		for name := range n.record.MetadataNamespaces {
 			all = append(all, name)
 		}
 	}
 	return all
 }
 
-func (n namespaces) structure() *structpb.Struct {
+func (n namespaceMap) toStruct() *structpb.Struct {
 	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	for _, name := range n.keys() {
-		s.Fields[name] = n.r.MetadataValue(n.source, name, nil)
+		s.Fields[name] = n.record.MetadataValue(n.source, name, nil)
 	}
 	return s
 }
 
 // stateMap is the filter state: the peers as structs, anything else as bytes.
-type stateMap struct{ r *telemetry.Record }
+type filterStateMap struct{ record *telemetry.Record }
 
-func (s stateMap) find(key string) ref.Val {
-	if p, isPeer := s.r.StatePeer(key); isPeer {
+func (s filterStateMap) find(key string) ref.Val {
+	if p, isPeer := s.record.StatePeer(key); isPeer {
 		if p == nil {
 			return nil
 		}
-		return mapping{peerMap{p}}
+		return lazyMap{peerMap{p}}
 	}
-	v, ok := s.r.StateText(key)
+	v, ok := s.record.StateText(key)
 	if !ok {
 		return nil
 	}
 	return types.Bytes(v)
 }
 
-func (s stateMap) keys() []string { return nil }
+func (s filterStateMap) keys() []string { return nil }
 
 // peerMap is a workload.
-type peerMap struct{ p *telemetry.Peer }
+type peerMap struct{ peer *telemetry.Peer }
 
 func (m peerMap) find(key string) ref.Val {
 	if key == "labels" {
-		return mapping{labels(m)}
+		return lazyMap{labelMap(m)}
 	}
 	get, ok := telemetry.PeerFieldGetter(key)
 	if !ok {
 		return nil
 	}
-	if v := get(m.p); v != "" {
+	if v := get(m.peer); v != "" {
 		return types.String(v)
 	}
 	return nil
@@ -219,36 +219,36 @@ func (m peerMap) find(key string) ref.Val {
 
 func (m peerMap) keys() []string { return nil }
 
-func (m peerMap) structure() *structpb.Struct { return m.p.Struct() }
+func (m peerMap) toStruct() *structpb.Struct { return m.peer.Struct() }
 
 // labels are the labels of a workload, as far as they are known.
-type labels peerMap
+type labelMap peerMap
 
-func (l labels) find(key string) ref.Val {
+func (l labelMap) find(key string) ref.Val {
 	v := ""
 	switch key {
 	case "app", "app.kubernetes.io/name":
-		v = l.p.App
+		v = l.peer.App
 	case "version", "app.kubernetes.io/version":
-		v = l.p.Version
+		v = l.peer.Version
 	case "service.istio.io/canonical-name":
-		v = l.p.CanonicalService
+		v = l.peer.CanonicalService
 	case "service.istio.io/canonical-revision":
-		v = l.p.CanonicalRevision
+		v = l.peer.CanonicalRevision
 	}
 	if v == "" {
 		return nil
 	}
-	return label{types.String(v)}
+	return labelValue{types.String(v)}
 }
 
-func (l labels) keys() []string { return nil }
+func (l labelMap) keys() []string { return nil }
 
 // label is a label's value. Up to Istio 1.24 labels were key-value objects, and dashboards' expressions say labels['app'].value.
-type label struct{ types.String }
+type labelValue struct{ types.String }
 
 // Get implements traits.Indexer, for ".value".
-func (l label) Get(key ref.Val) ref.Val {
+func (l labelValue) Get(key ref.Val) ref.Val {
 	if key == types.String("value") {
 		return l.String
 	}
@@ -256,31 +256,31 @@ func (l label) Get(key ref.Val) ref.Val {
 }
 
 // object is a map whose values are known, such as a message of which nobody asks more than its fields.
-type object map[string]ref.Val
+type staticMap map[string]ref.Val
 
-func (o object) find(key string) ref.Val { return o[key] }
+func (o staticMap) find(key string) ref.Val { return o[key] }
 
-func (o object) keys() []string { return slices.Sorted(maps.Keys(o)) }
+func (o staticMap) keys() []string { return slices.Sorted(maps.Keys(o)) }
 
 // nodeObject is an envoy.config.core.v3.Node. A field that is not set has its type's zero value, as in a message.
-func nodeObject(n *corev3.Node) mapping {
+func nodeMap(n *corev3.Node) lazyMap {
 	a := types.DefaultTypeAdapter
-	return mapping{object{
+	return lazyMap{staticMap{
 		"id": types.String(n.GetId()), "cluster": types.String(n.GetCluster()),
-		"metadata":        a.NativeToValue(orEmpty(n.GetMetadata())),
-		"locality":        localityObject(n.GetLocality().GetRegion(), n.GetLocality().GetZone(), n.GetLocality().GetSubZone()),
+		"metadata":        a.NativeToValue(structOrEmpty(n.GetMetadata())),
+		"locality":        localityMap(n.GetLocality().GetRegion(), n.GetLocality().GetZone(), n.GetLocality().GetSubZone()),
 		"user_agent_name": types.String(n.GetUserAgentName()), "user_agent_version": types.String(n.GetUserAgentVersion()),
 		"client_features": a.NativeToValue(n.GetClientFeatures()),
 	}}
 }
 
-func orEmpty(s *structpb.Struct) *structpb.Struct {
+func structOrEmpty(s *structpb.Struct) *structpb.Struct {
 	if s == nil {
 		return &structpb.Struct{}
 	}
 	return s
 }
 
-func localityObject(region, zone, sub string) mapping {
-	return mapping{object{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
+func localityMap(region, zone, sub string) lazyMap {
+	return lazyMap{staticMap{"region": types.String(region), "zone": types.String(zone), "sub_zone": types.String(sub)}}
 }

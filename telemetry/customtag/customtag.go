@@ -58,7 +58,7 @@ func compileTag(c *tracingv3.CustomTag, o format.Options) (func(*telemetry.Recor
 		}
 		return constant(e.GetDefaultValue()), nil
 	case *tracingv3.CustomTag_RequestHeader:
-		return headerTag(c.GetRequestHeader()), nil
+		return compileHeaderTag(c.GetRequestHeader()), nil
 	case *tracingv3.CustomTag_Value:
 		o.OmitEmpty = true // as Envoy does, for spans and logs
 		f, err := format.Compile(c.GetValue(), o)
@@ -70,23 +70,23 @@ func compileTag(c *tracingv3.CustomTag, o format.Options) (func(*telemetry.Recor
 			return v, ok && v != ""
 		}, nil
 	case *tracingv3.CustomTag_Metadata_:
-		return metadataTag(c.GetMetadata())
+		return compileMetadataTag(c.GetMetadata())
 	}
 	return nil, nil
 }
 
 // headerTag is the value of the header's first line, as in Envoy: other lines are other values. The default is for a header that is
 // missing; one that is empty makes no tag.
-func headerTag(c *tracingv3.CustomTag_Header) func(*telemetry.Record) (string, bool) {
-	name, missing := strings.ToLower(c.GetName()), c.GetDefaultValue()
+func compileHeaderTag(c *tracingv3.CustomTag_Header) func(*telemetry.Record) (string, bool) {
+	name, fallback := strings.ToLower(c.GetName()), c.GetDefaultValue()
 	return func(r *telemetry.Record) (v string, ok bool) {
 		if r.RequestHeaders != nil {
 			v, ok = r.RequestHeaders.Get(name)
 		}
 		if !ok {
-			return missing, missing != ""
+			return fallback, fallback != ""
 		}
-		if lines, several := r.RequestHeaders.(telemetry.HeaderLines); several && strings.Contains(v, ",") { // perhaps of lines that were joined
+		if lines, iterable := r.RequestHeaders.(telemetry.HeaderLines); iterable && strings.Contains(v, ",") { // perhaps of lines that were joined
 			for n, line := range lines.Lines {
 				if n == name {
 					v = line
@@ -98,7 +98,7 @@ func headerTag(c *tracingv3.CustomTag_Header) func(*telemetry.Record) (string, b
 	}
 }
 
-func metadataTag(c *tracingv3.CustomTag_Metadata) (func(*telemetry.Record) (string, bool), error) {
+func compileMetadataTag(c *tracingv3.CustomTag_Metadata) (func(*telemetry.Record) (string, bool), error) {
 	source := telemetry.MetadataRequest
 	switch c.GetKind().GetKind().(type) {
 	case nil, *metadatav3.MetadataKind_Request_:
@@ -116,21 +116,21 @@ func metadataTag(c *tracingv3.CustomTag_Metadata) (func(*telemetry.Record) (stri
 	for _, s := range c.GetMetadataKey().GetPath() {
 		path = append(path, s.GetKey())
 	}
-	missing := c.GetDefaultValue()
+	fallback := c.GetDefaultValue()
 	return func(r *telemetry.Record) (string, bool) {
 		if source == telemetry.MetadataCluster && r.UpstreamHost == "" {
-			return missing, missing != "" // without an endpoint there is no cluster yet, as in Envoy
+			return fallback, fallback != "" // without an endpoint there is no cluster yet, as in Envoy
 		}
-		if v, ok := valueText(r.MetadataValue(source, namespace, path)); ok {
+		if v, ok := formatMetadataValue(r.MetadataValue(source, namespace, path)); ok {
 			return v, true
 		}
-		return missing, missing != ""
+		return fallback, fallback != ""
 	}, nil
 }
 
 // valueText is a metadata value as a tag: text as it is, numbers with six digits as Envoy prints them, lists and objects as JSON,
 // with the members of objects in order.
-func valueText(v *structpb.Value) (string, bool) {
+func formatMetadataValue(v *structpb.Value) (string, bool) {
 	switch k := v.GetKind().(type) {
 	case nil, *structpb.Value_NullValue:
 		return "", false
@@ -145,8 +145,8 @@ func valueText(v *structpb.Value) (string, bool) {
 	e := json.NewEncoder(&b) // protojson puts in spaces at random
 	e.SetEscapeHTML(false)
 	err := e.Encode(v.AsInterface())
-	return escapes.Replace(strings.TrimSuffix(b.String(), "\n")), err == nil
+	return angleBracketEscaper.Replace(strings.TrimSuffix(b.String(), "\n")), err == nil
 }
 
 // escapes are those of protobuf's JSON: of what HTML gives a meaning to, all but "&".
-var escapes = strings.NewReplacer("<", `\u003c`, ">", `\u003e`)
+var angleBracketEscaper = strings.NewReplacer("<", `\u003c`, ">", `\u003e`)

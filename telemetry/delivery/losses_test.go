@@ -21,25 +21,25 @@ func TestLossesAreLogged(t *testing.T) {
 			return a
 		}}))}
 		began := time.Now()
-		says := func(want string) {
+		expectLog := func(want string) {
 			t.Helper()
 			if got := strings.TrimSpace(log.String()); got != want {
 				t.Errorf("after %v: logged %q, want %q", time.Since(began), got, want)
 			}
 			log.Reset()
 		}
-		after := func(d time.Duration, lost uint64, why error, want string) {
+		after := func(d time.Duration, lost uint64, err error, want string) {
 			t.Helper()
 			time.Sleep(d)
-			l.Add(lost, why)
+			l.Add(lost, err)
 			l.Tell(lost == 0)
-			says(want)
+			expectLog(want)
 		}
 		waits := func(d time.Duration, want string) {
 			t.Helper()
 			time.Sleep(d)
 			l.Waits(errBusy)
-			says(want)
+			expectLog(want)
 		}
 		down, full := errors.New("refused"), errors.New("full")
 		const wait = `level=WARN msg="failed to send spans to the trace collector; retrying" error=busy`
@@ -61,9 +61,9 @@ func TestLossesAreLogged(t *testing.T) {
 		after(time.Minute, 3, down, lost+"3")
 		after(time.Second, 4, down, "")
 		l.End()
-		says(lost + "4")
+		expectLog(lost + "4")
 		l.End()
-		says("")
+		expectLog("")
 
 		// A collector that takes everything may have something to say.
 		const warning = `level=WARN msg="the trace collector accepted spans with a warning" warning="use v2"`

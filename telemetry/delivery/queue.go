@@ -46,26 +46,26 @@ type Counts struct {
 // Queue takes spans or log entries from requests without waiting, and sends them to one collector. A goroutine does that, which is only there while something comes.
 // What the collector cannot take now stays in the queue, and is sent again.
 type Queue[T any] struct {
-	o      QueueOptions[T]
+	opts   QueueOptions[T]
 	sender Sender
 	wake   chan struct{}
 
-	mu      sync.Mutex
-	waiting []waiting[T]
-	spare   []waiting[T] // has room for what comes next
-	fresh   Load         // in waiting
-	held    Load         // what waits, and what is being sent
-	full    uint64       // what found no place, and Losses does not know of yet
-	running bool
-	closed  bool
-	quit    context.CancelFunc // ends what is being sent
-	done    chan struct{}      // of the goroutine that runs
+	mu              sync.Mutex
+	pending         []queuedItem[T]
+	spare           []queuedItem[T] // has room for what comes next
+	pendingLoad     Load            // in waiting
+	totalLoad       Load            // what waits, and what is being sent
+	unreportedDrops uint64          // what found no place, and Losses does not know of yet
+	running         bool
+	closed          bool
+	cancelSend      context.CancelFunc // ends what is being sent
+	done            chan struct{}      // of the goroutine that runs
 }
 
-type waiting[T any] struct {
-	item T
-	size int
-	came time.Time
+type queuedItem[T any] struct {
+	item       T
+	size       int
+	enqueuedAt time.Time
 }
 
 // NewQueue returns an empty queue.
@@ -73,44 +73,44 @@ func NewQueue[T any](o QueueOptions[T]) *Queue[T] {
 	if o.Counts == nil {
 		o.Counts = &Counts{}
 	}
-	q := &Queue[T]{o: o, wake: make(chan struct{}, 1)}
-	q.sender = Sender{Timeout: o.Timeout, Keep: o.Keep, Waits: q.waits}
+	q := &Queue[T]{opts: o, wake: make(chan struct{}, 1)}
+	q.sender = Sender{Timeout: o.Timeout, Keep: o.Keep, Waits: q.onRetry}
 	return q
 }
 
 // Put takes an item over, or drops and counts it. It never waits.
 func (q *Queue[T]) Put(item T) {
-	size := q.o.Size(item)
+	size := q.opts.Size(item)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.closed || q.held.Items >= q.o.Buffer.Items || q.held.Bytes+size > q.o.Buffer.Bytes {
-		q.full++
-		q.o.Counts.Dropped.Add(1)
+	if q.closed || q.totalLoad.Items >= q.opts.Buffer.Items || q.totalLoad.Bytes+size > q.opts.Buffer.Bytes {
+		q.unreportedDrops++
+		q.opts.Counts.Dropped.Add(1)
 		return
 	}
-	q.waiting = append(q.waiting, waiting[T]{item, size, time.Now()})
-	q.fresh.add(1, size)
-	q.held.add(1, size)
+	q.pending = append(q.pending, queuedItem[T]{item, size, time.Now()})
+	q.pendingLoad.add(1, size)
+	q.totalLoad.add(1, size)
 	if !q.running {
 		ctx, cancel := context.WithCancel(context.Background())
-		q.running, q.quit, q.done = true, cancel, make(chan struct{})
-		go q.run(ctx, q.done)
+		q.running, q.cancelSend, q.done = true, cancel, make(chan struct{})
+		go q.sendLoop(ctx, q.done)
 	}
-	if q.fresh.reaches(q.o.Batch) {
-		q.awaken()
+	if q.pendingLoad.reaches(q.opts.Batch) {
+		q.requestFlush()
 	}
 }
 
-func (q *Queue[T]) awaken() {
+func (q *Queue[T]) requestFlush() {
 	select {
 	case q.wake <- struct{}{}:
 	default: // it is awake
 	}
 }
 
-func (q *Queue[T]) run(ctx context.Context, done chan struct{}) {
+func (q *Queue[T]) sendLoop(ctx context.Context, done chan struct{}) {
 	defer close(done)
-	tick := time.NewTicker(q.o.Flush)
+	tick := time.NewTicker(q.opts.Flush)
 	defer tick.Stop()
 	last := time.Now()
 	for {
@@ -118,15 +118,15 @@ func (q *Queue[T]) run(ctx context.Context, done chan struct{}) {
 		case <-tick.C:
 		case <-q.wake:
 		}
-		list, closed := q.take()
+		list, closed := q.takePending()
 		switch {
 		case len(list) > 0:
 			q.sendAll(ctx, list)
 			last = time.Now()
-		case closed || time.Since(last) > q.o.Idle:
-			q.o.Close()
-			q.o.Losses.End()
-			if q.ended() {
+		case closed || time.Since(last) > q.opts.Idle:
+			q.opts.Close()
+			q.opts.Losses.End()
+			if q.stopIfEmpty() {
 				return
 			}
 		}
@@ -134,70 +134,70 @@ func (q *Queue[T]) run(ctx context.Context, done chan struct{}) {
 }
 
 // take returns what waits. It is held until release.
-func (q *Queue[T]) take() (list []waiting[T], closed bool) {
+func (q *Queue[T]) takePending() (list []queuedItem[T], closed bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	list = q.waiting
-	q.waiting, q.spare, q.fresh = q.spare[:0], nil, Load{}
+	list = q.pending
+	q.pending, q.spare, q.pendingLoad = q.spare[:0], nil, Load{}
 	return list, q.closed
 }
 
 // release makes room for what is not held any more, and returns how much found none since the last time.
-func (q *Queue[T]) release(sent Load) (full uint64) {
+func (q *Queue[T]) release(sent Load) (dropped uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.held.add(-sent.Items, -sent.Bytes)
-	full, q.full = q.full, 0
-	return full
+	q.totalLoad.add(-sent.Items, -sent.Bytes)
+	dropped, q.unreportedDrops = q.unreportedDrops, 0
+	return dropped
 }
 
 // ended tells the goroutine to end, unless something came while it closed the connection.
-func (q *Queue[T]) ended() bool {
+func (q *Queue[T]) stopIfEmpty() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.waiting) > 0 {
+	if len(q.pending) > 0 {
 		return false
 	}
-	q.running, q.waiting, q.spare = false, nil, nil
+	q.running, q.pending, q.spare = false, nil, nil
 	return true
 }
 
-var errSlow = errors.New("the queue is full because the collector is not keeping up")
+var errCollectorTooSlow = errors.New("the queue is full because the collector is not keeping up")
 
 // sendAll sends a list in messages that are not too large.
-func (q *Queue[T]) sendAll(ctx context.Context, list []waiting[T]) {
+func (q *Queue[T]) sendAll(ctx context.Context, list []queuedItem[T]) {
 	all := list
 	var batch []T
 	for len(list) > 0 {
 		batch = batch[:0]
 		var load Load
 		for _, w := range list {
-			if load.reaches(q.o.Message) {
+			if load.reaches(q.opts.Message) {
 				break
 			}
 			load.add(1, w.size)
 			batch = append(batch, w.item)
 		}
-		newest := list[len(batch)-1].came
+		newest := list[len(batch)-1].enqueuedAt
 		clear(list[:len(batch)]) // so that memory is free as soon as it counts as free
 		list = list[len(batch):]
 
-		err := q.sender.Send(ctx, newest, func(ctx context.Context) error { return q.o.Send(ctx, batch) })
+		err := q.sender.Send(ctx, newest, func(ctx context.Context) error { return q.opts.Send(ctx, batch) })
 		lost := uint64(len(batch))
-		var some *Rejected
+		var rejected *Rejected
 		if err == nil {
 			lost = 0
-		} else if errors.As(err, &some) {
-			lost = min(lost, uint64(some.Items))
-			q.o.Counts.Rejected.Add(lost)
+		} else if errors.As(err, &rejected) {
+			lost = min(lost, uint64(rejected.Items))
+			q.opts.Counts.Rejected.Add(lost)
 		}
-		q.o.Counts.Sent.Add(uint64(len(batch)) - lost)
-		q.o.Counts.Failed.Add(lost)
-		q.o.Losses.Add(lost, err)
-		if full := q.release(load); full > 0 {
-			q.o.Losses.Add(full, errSlow)
+		q.opts.Counts.Sent.Add(uint64(len(batch)) - lost)
+		q.opts.Counts.Failed.Add(lost)
+		q.opts.Losses.Add(lost, err)
+		if dropped := q.release(load); dropped > 0 {
+			q.opts.Losses.Add(dropped, errCollectorTooSlow)
 		}
-		q.o.Losses.Tell(lost < uint64(len(batch)))
+		q.opts.Losses.Tell(lost < uint64(len(batch)))
 		clear(batch)
 	}
 	q.mu.Lock()
@@ -206,26 +206,26 @@ func (q *Queue[T]) sendAll(ctx context.Context, list []waiting[T]) {
 }
 
 // waits is told of each attempt that failed and is to be repeated. Meanwhile the queue may be full.
-func (q *Queue[T]) waits(why error) {
-	q.o.Losses.Waits(why)
-	if full := q.release(Load{}); full > 0 {
-		q.o.Losses.Add(full, fmt.Errorf("the queue is full: %w", why))
+func (q *Queue[T]) onRetry(err error) {
+	q.opts.Losses.Waits(err)
+	if dropped := q.release(Load{}); dropped > 0 {
+		q.opts.Losses.Add(dropped, fmt.Errorf("the queue is full: %w", err))
 	}
-	q.o.Losses.Tell(false)
+	q.opts.Losses.Tell(false)
 }
 
 // Stop sends what waits and ends the goroutine. When ctx ends, what is being sent is given up.
 func (q *Queue[T]) Stop(ctx context.Context) {
 	q.mu.Lock()
 	q.closed = true
-	running, done, quit := q.running, q.done, q.quit
+	running, done, quit := q.running, q.done, q.cancelSend
 	q.mu.Unlock()
 	if !running {
 		return
 	}
 	defer quit()
 	for {
-		q.awaken() // it takes what waits first, and looks again
+		q.requestFlush() // it takes what waits first, and looks again
 		select {
 		case <-done:
 			return

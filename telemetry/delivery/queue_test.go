@@ -14,14 +14,14 @@ import (
 )
 
 // counted is what became of a queue's items.
-type counted struct{ sent, dropped, failed, rejected uint64 }
+type countsSnapshot struct{ sent, dropped, failed, rejected uint64 }
 
-func count(c *Counts) counted {
-	return counted{c.Sent.Load(), c.Dropped.Load(), c.Failed.Load(), c.Rejected.Load()}
+func snapshotCounts(c *Counts) countsSnapshot {
+	return countsSnapshot{c.Sent.Load(), c.Dropped.Load(), c.Failed.Load(), c.Rejected.Load()}
 }
 
 // texts is a queue of texts, whose collector answers as it is told to.
-func texts(buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error) *Queue[string] {
+func newStringQueue(buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send func(context.Context, []string) error) *Queue[string] {
 	return NewQueue(QueueOptions[string]{
 		Send: send, Close: func() {}, Size: func(s string) int { return len(s) }, Buffer: buffer, Batch: batch, Message: message,
 		Flush: time.Second, Idle: time.Minute, Timeout: time.Hour, Keep: time.Second, Counts: counts,
@@ -30,30 +30,30 @@ func texts(buffer, batch, message Load, counts *Counts, log *bytes.Buffer, send 
 }
 
 // An item counts against the buffer until it has left, whatever became of it: so a buffer for one does for any number of them, one after the other.
-func TestBufferIsFreeAgain(t *testing.T) {
-	for what, c := range map[string]struct {
-		answer error
-		want   counted
+func TestBufferIsReleasedForEveryOutcome(t *testing.T) {
+	for name, c := range map[string]struct {
+		sendErr error
+		want    countsSnapshot
 	}{
-		"taken":                           {nil, counted{sent: 5}},
-		"refused":                         {errors.New("no"), counted{failed: 5}},
-		"taken, with a warning":           {&Rejected{Why: "old"}, counted{sent: 5}},
-		"taken, but for what is in it":    {&Rejected{Items: 1}, counted{failed: 5, rejected: 5}},
-		"not taken until it was too old":  {&Later{Err: errBusy}, counted{failed: 5}},
-		"not taken, and not for an hour":  {&Later{Err: errBusy, After: time.Hour}, counted{failed: 5}},
-		"given up since the process ends": {context.Canceled, counted{failed: 5}},
+		"taken":                           {nil, countsSnapshot{sent: 5}},
+		"refused":                         {errors.New("no"), countsSnapshot{failed: 5}},
+		"taken, with a warning":           {&Rejected{Why: "old"}, countsSnapshot{sent: 5}},
+		"taken, but for what is in it":    {&Rejected{Items: 1}, countsSnapshot{failed: 5, rejected: 5}},
+		"not taken until it was too old":  {&Later{Err: errBusy}, countsSnapshot{failed: 5}},
+		"not taken, and not for an hour":  {&Later{Err: errBusy, After: time.Hour}, countsSnapshot{failed: 5}},
+		"given up since the process ends": {context.Canceled, countsSnapshot{failed: 5}},
 	} {
-		t.Run(what, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var counts Counts
 				one := Load{1, 5}
-				q := texts(one, one, one, &counts, &bytes.Buffer{}, func(context.Context, []string) error { return c.answer })
+				q := newStringQueue(one, one, one, &counts, &bytes.Buffer{}, func(context.Context, []string) error { return c.sendErr })
 				for range 5 {
 					q.Put("GET /")
 					time.Sleep(5 * time.Second)
 				}
 				q.Stop(t.Context())
-				if got := count(&counts); got != c.want {
+				if got := snapshotCounts(&counts); got != c.want {
 					t.Errorf("%+v, want %+v", got, c.want)
 				}
 			})
@@ -66,17 +66,17 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 	for name, c := range map[string]struct {
 		text    string
 		batches []int
-		want    counted
+		want    countsSnapshot
 	}{
-		"short": {"x", []int{100, 500, 250}, counted{sent: 850}},
-		"long":  {strings.Repeat("x", 1<<20), []int{2, 2, 2, 2, 2, 2, 2, 2}, counted{sent: 16, dropped: 834}},
+		"short": {"x", []int{100, 500, 250}, countsSnapshot{sent: 850}},
+		"long":  {strings.Repeat("x", 1<<20), []int{2, 2, 2, 2, 2, 2, 2, 2}, countsSnapshot{sent: 16, dropped: 834}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var counts Counts
 				var batches []int
 				var log bytes.Buffer
-				q := texts(Load{1000, 16 << 20}, Load{100, 2 << 20}, Load{500, 2 << 20}, &counts, &log, func(_ context.Context, batch []string) error {
+				q := newStringQueue(Load{1000, 16 << 20}, Load{100, 2 << 20}, Load{500, 2 << 20}, &counts, &log, func(_ context.Context, batch []string) error {
 					time.Sleep(10 * time.Second)
 					batches = append(batches, len(batch))
 					return nil
@@ -88,8 +88,8 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 					}
 				}
 				q.Stop(context.WithoutCancel(t.Context()))
-				if got := count(&counts); got != c.want || !slices.Equal(batches, c.batches) || q.held != (Load{}) {
-					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want, c.batches, q.held)
+				if got := snapshotCounts(&counts); got != c.want || !slices.Equal(batches, c.batches) || q.totalLoad != (Load{}) {
+					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want, c.batches, q.totalLoad)
 				}
 				if n := strings.Count(log.String(), "the queue is full because the collector is not keeping up"); n > 1 || (n > 0) != (c.want.dropped > 0) {
 					t.Errorf("log: %s", &log)
@@ -100,7 +100,7 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 }
 
 // A queue that nothing comes to has no goroutine and no connection, and takes what comes later.
-func TestIdleQueue(t *testing.T) {
+func TestIdleQueueStopsAndRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		closed, sent := 0, 0
 		any := Load{math.MaxInt, math.MaxInt}

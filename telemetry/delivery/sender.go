@@ -49,7 +49,7 @@ type Sender struct {
 	Keep    time.Duration // 0: [Keep]
 	Waits   func(error)   // is told of each attempt after which the batch waits for another; may be nil
 
-	patience time.Duration // the timeout in force; 0: Timeout
+	currentTimeout time.Duration // the timeout in force; 0: Timeout
 }
 
 // Send calls attempt until the collector takes the batch or refuses it, ctx ends, or the batch is too old. since is when the newest of the
@@ -60,7 +60,7 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 		keep = Keep
 	}
 	for pause := FirstPause; ; pause = min(2*pause, LongestPause) {
-		err := s.try(ctx, attempt)
+		err := s.attemptOnce(ctx, attempt)
 		var later *Later
 		if ctx.Err() != nil || !errors.As(err, &later) {
 			return err
@@ -82,20 +82,20 @@ func (s *Sender) Send(ctx context.Context, since time.Time, attempt func(context
 
 // try makes one attempt. A collector that did not answer in time may have the batch all the same. If it is merely slow, it would get each
 // batch over and over: so it has twice the time for the next answer, until it is quick again.
-func (s *Sender) try(ctx context.Context, attempt func(context.Context) error) error {
-	if s.patience == 0 {
-		s.patience = s.Timeout
+func (s *Sender) attemptOnce(ctx context.Context, attempt func(context.Context) error) error {
+	if s.currentTimeout == 0 {
+		s.currentTimeout = s.Timeout
 	}
 	begun := time.Now()
-	limited, cancel := context.WithTimeout(ctx, s.patience)
+	limited, cancel := context.WithTimeout(ctx, s.currentTimeout)
 	defer cancel()
 	err := attempt(limited)
 	switch {
 	case err != nil && limited.Err() != nil:
-		s.patience = max(s.Timeout, min(2*s.patience, LongestTimeout))
+		s.currentTimeout = max(s.Timeout, min(2*s.currentTimeout, LongestTimeout))
 		return &Later{Err: err}
 	case err == nil && time.Since(begun) < s.Timeout/2:
-		s.patience = s.Timeout
+		s.currentTimeout = s.Timeout
 	}
 	return err
 }

@@ -137,38 +137,38 @@ var causeTitles = [NumCauses]string{
 }
 
 // stage is where on its way a request has failed.
-type stage uint8
+type failureStage uint8
 
 const (
-	atClient stage = iota
-	atFilter
-	atRule
-	atService
-	atConnection
-	atAnswer
-	somewhere
+	stageClient failureStage = iota
+	stageFilter
+	stageRoute
+	stageService
+	stageConnect
+	stageResponse
+	stageUnknown
 )
 
-func (c Cause) stage() stage {
+func (c Cause) stage() failureStage {
 	switch c {
 	case BadRequest, SlowClient, ServerFirst, UpgradeRefused, Overload:
-		return atClient
+		return stageClient
 	case TokenRefused, TokenKeysMissing, AuthorizationService, AuthorizationLimit, RateLimited, RateLimitService, FaultInjected, FilterFailed:
-		return atFilter
+		return stageFilter
 	case NoService, RefusedConfig, NoRoute, NoMatch, ConfiguredAnswer:
-		return atRule
+		return stageRoute
 	case NoDestination, NoEndpoints, EmptySubset, EndpointsEjected, Dropped, CircuitBreaker:
-		return atService
+		return stageService
 	case NameNotFound, PortClosed, EndpointDown, EndpointUnreachable, EndpointDenied, TLSName, TLSCertificate, TLSHandshake:
-		return atConnection
+		return stageConnect
 	case RouteTimeout, TryTimeout, IdleTimeout, DurationLimit, NoAnswer, EndpointReset, CutOff, BadAnswer, WrongProtocol, EndpointError:
-		return atAnswer
+		return stageResponse
 	}
-	return somewhere
+	return stageUnknown
 }
 
 // OfAskedService tells whether the cause lies with the client or with a filter. Both belong to the service that the client asked for, wherever a route leads.
-func (c Cause) OfAskedService() bool { return c.stage() == atClient || c.stage() == atFilter }
+func (c Cause) OfAskedService() bool { return c.stage() == stageClient || c.stage() == stageFilter }
 
 // Title says in a few words what the cause is, whatever it befalls.
 func (c Cause) Title() string {

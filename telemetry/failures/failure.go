@@ -93,7 +93,7 @@ type Service struct {
 }
 
 func (s Service) String() string {
-	name := s.name()
+	name := s.nameWithoutPort()
 	if s.Port == 0 {
 		return name
 	}
@@ -101,7 +101,7 @@ func (s Service) String() string {
 }
 
 // name is the service without its port.
-func (s Service) name() string {
+func (s Service) nameWithoutPort() string {
 	switch {
 	case s.Host == "" && s.Name == "":
 		return "the destination"
@@ -122,7 +122,7 @@ type Endpoint struct {
 func (e Endpoint) String() string {
 	switch {
 	case e.Kind != "" && e.Address.IsValid():
-		return e.name() + " (" + e.Address.Addr().String() + ")"
+		return e.shortName() + " (" + e.Address.Addr().String() + ")"
 	case e.Address.IsValid():
 		return "endpoint " + e.Address.String()
 	case e.Name != "":
@@ -132,7 +132,7 @@ func (e Endpoint) String() string {
 }
 
 // name is the endpoint without its address, if it has a name.
-func (e Endpoint) name() string {
+func (e Endpoint) shortName() string {
 	if e.Kind != "" {
 		return "pod " + e.Name + "." + e.Namespace
 	}
@@ -140,17 +140,17 @@ func (e Endpoint) name() string {
 }
 
 // longest is where texts of others are cut, in bytes.
-const longest = 300
+const maxCleanBytes = 300
 
 // Clean makes a text that a client or an endpoint chose fit for a line of a log: it is cut, a line break becomes a semicolon, and what is no
 // printable character is replaced. It shares no memory with s.
 func Clean(s string) string {
 	if strings.ContainsAny(s, "\r\n\t") {
-		s = oneLine(s)
+		s = joinLines(s)
 	}
-	cut := len(s) > longest
+	cut := len(s) > maxCleanBytes
 	if cut {
-		s = s[:longest]
+		s = s[:maxCleanBytes]
 	}
 	s = strings.Map(func(r rune) rune {
 		if !strconv.IsPrint(r) {
@@ -165,9 +165,9 @@ func Clean(s string) string {
 }
 
 // oneLine joins the lines of a text, such as the errors of errors.Join.
-func oneLine(s string) string {
+func joinLines(s string) string {
 	var b strings.Builder
-	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*longest)], func(r rune) bool { return r == '\n' || r == '\r' }) {
+	for line := range strings.FieldsFuncSeq(s[:min(len(s), 2*maxCleanBytes)], func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line = strings.TrimSpace(strings.ReplaceAll(line, "\t", " "))
 		switch text := b.String(); {
 		case line == "":

@@ -14,36 +14,36 @@ const (
 	onlyPort
 )
 
-func address(form addressForm, get func(*record) netip.AddrPort) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
+func addressOperator(form addressForm, get func(*record) netip.AddrPort) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		a := get(r)
 		switch {
 		case !a.IsValid():
-			return dst, absent
+			return dst, kindAbsent
 		case form == withoutPort:
-			return a.Addr().AppendTo(dst), text
+			return a.Addr().AppendTo(dst), kindString
 		case form == onlyPort:
-			return strconv.AppendUint(dst, uint64(a.Port()), 10), literal
+			return strconv.AppendUint(dst, uint64(a.Port()), 10), kindRawJSON
 		}
-		return a.AppendTo(dst), text
+		return a.AppendTo(dst), kindString
 	}
 }
 
 // masked is an …_ADDRESS_WITHOUT_PORT operator: with an argument the address is cut to so many bits, "10.1.0.0/16"; an argument that is
 // no number has no effect, as in Envoy. What is no IP address prints as it is, or as nothing if it is to be cut.
-func masked(get func(*record) netip.AddrPort, internal func(*record) string) func(part, Options) (operator, error) {
-	return func(p part, _ Options) (operator, error) {
+func maskedAddressBuilder(get func(*record) netip.AddrPort, internal func(*record) string) func(token, Options) (operator, error) {
+	return func(p token, _ Options) (operator, error) {
 		bits := -1
 		if n, err := strconv.ParseInt(strings.TrimSpace(p.arg), 10, 32); err == nil && n >= 0 {
 			bits = int(n)
 		}
-		plain := address(withoutPort, get)
-		return func(dst []byte, r *record) ([]byte, kind) {
+		plain := addressOperator(withoutPort, get)
+		return func(dst []byte, r *record) ([]byte, valueKind) {
 			if s := internal(r); s != "" {
 				if bits < 0 {
 					dst = append(dst, s...)
 				}
-				return dst, text
+				return dst, kindString
 			}
 			a := get(r)
 			if bits < 0 || !a.IsValid() {
@@ -51,16 +51,16 @@ func masked(get func(*record) netip.AddrPort, internal func(*record) string) fun
 			}
 			prefix, err := a.Addr().Prefix(min(bits, a.Addr().BitLen()))
 			if err != nil {
-				return dst, absent
+				return dst, kindAbsent
 			}
-			return prefix.AppendTo(dst), text
+			return prefix.AppendTo(dst), kindString
 		}, nil
 	}
 }
 
-func noInternal(*record) string { return "" }
+func noInternalAddress(*record) string { return "" }
 
-func upstreamInternal(r *record) string {
+func upstreamRemoteInternal(r *record) string {
 	if r.Link != nil && r.UpstreamInternal() {
 		return r.UpstreamHost
 	}
@@ -89,18 +89,18 @@ func upstreamLocalInternal(r *record) string {
 }
 
 // upstreamPort is the port of an address that may be one inside of Envoy: that has none, which is no value in JSON and empty text.
-func upstreamPort(get func(*record) netip.AddrPort, internal func(*record) string) func(part, Options) (built, error) {
-	port := address(onlyPort, get)
-	in := func(k kind) operator {
-		return func(dst []byte, r *record) ([]byte, kind) {
+func upstreamPortBuilder(get func(*record) netip.AddrPort, internal func(*record) string) func(token, Options) (compiledCommand, error) {
+	port := addressOperator(onlyPort, get)
+	in := func(k valueKind) operator {
+		return func(dst []byte, r *record) ([]byte, valueKind) {
 			if internal(r) != "" {
 				return dst, k
 			}
 			return port(dst, r)
 		}
 	}
-	b := built{text: in(text), json: in(absent)}
-	return func(part, Options) (built, error) { return b, nil }
+	b := compiledCommand{textOp: in(kindString), jsonOp: in(kindAbsent)}
+	return func(token, Options) (compiledCommand, error) { return b, nil }
 }
 
 func downstreamLocal(r *record) netip.AddrPort { return r.DownstreamLocal }
@@ -116,24 +116,24 @@ func directRemote(r *record) netip.AddrPort {
 
 // endpointID is the part of an address inside of Envoy that names the endpoint: 10.1.2.3:8080 of
 // envoy://connect_originate/10.1.2.3:8080. An IP address has none, which prints as empty text.
-func endpointID(dst []byte, r *record) ([]byte, kind) {
+func appendEndpointID(dst []byte, r *record) ([]byte, valueKind) {
 	switch {
 	case r.Link == nil:
-		return dst, absent
+		return dst, kindAbsent
 	case r.UpstreamInternal():
 		_, rest, _ := strings.Cut(r.UpstreamHost, "://")
 		_, id, _ := strings.Cut(rest, "/")
-		return append(dst, id...), text
+		return append(dst, id...), kindString
 	}
-	return dst, text
+	return dst, kindString
 }
 
 // hostWithoutPort is the endpoint's name without its port.
-func hostWithoutPort(dst []byte, r *record) ([]byte, kind) {
+func appendHostWithoutPort(dst []byte, r *record) ([]byte, valueKind) {
 	if r.UpstreamHost == "" {
-		return dst, absent
+		return dst, kindAbsent
 	}
-	return append(dst, stripPort(r.UpstreamHost)...), text
+	return append(dst, stripPort(r.UpstreamHost)...), kindString
 }
 
 // stripPort removes ":8080".
@@ -148,28 +148,28 @@ func stripPort(s string) string {
 
 // attempted lists the endpoints of all attempts that there was a connection for, of TCP those of all; ports may be left out of those
 // that have an IP address.
-func attempted(ports func(string) string) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
+func attemptedHostsOperator(formatHost func(string) string) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)
 		for h := range strings.SplitSeq(r.EarlierHosts, ",") {
 			if h != "" {
-				dst = append(append(dst, ports(h)...), ',')
+				dst = append(append(dst, formatHost(h)...), ',')
 			}
 		}
 		switch {
 		case r.UpstreamHost != "" && (r.Link != nil || r.Protocol == ""):
-			return append(dst, ports(r.UpstreamHost)...), text
+			return append(dst, formatHost(r.UpstreamHost)...), kindString
 		case len(dst) == start:
-			return dst, absent
+			return dst, kindAbsent
 		}
-		return dst[:len(dst)-1], text
+		return dst[:len(dst)-1], kindString
 	}
 }
 
-func asIs(s string) string { return s }
+func keepPort(s string) string { return s }
 
 // ipWithoutPort leaves addresses inside of Envoy as they are.
-func ipWithoutPort(s string) string {
+func stripIPPort(s string) string {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a.Addr().String()
 	}

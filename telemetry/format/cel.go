@@ -10,7 +10,7 @@ import (
 )
 
 // celOperator is %CEL(expression)%, and %TYPED_CEL(expression)% whose JSON keeps the value's type. %CEL% is text in JSON, too.
-func celOperator(p part, o Options, typed bool) (operator, error) {
+func compileCEL(p token, o Options, typed bool) (operator, error) {
 	if strings.TrimSpace(p.arg) == "" {
 		return nil, errors.New("requires an expression in parentheses")
 	}
@@ -24,7 +24,7 @@ func celOperator(p part, o Options, typed bool) (operator, error) {
 			return nil, err
 		}
 		o.Report("%" + p.command + "% prints nothing: " + err.Error())
-		return nothing, nil
+		return appendAbsent, nil
 	}
 	for _, name := range program.Unavailable() {
 		if o.Report == nil {
@@ -33,22 +33,22 @@ func celOperator(p part, o Options, typed bool) (operator, error) {
 		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
 	}
 	if strings.Contains(p.arg, telemetry.AuthzNamespace) {
-		o.want(telemetry.WantReasons)
+		o.requestDetails(telemetry.WantReasons)
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		if !typed {
 			if out, ok := program.Append(dst, r); ok {
-				return out, text
+				return out, kindString
 			}
-			return dst, absent
+			return dst, kindAbsent
 		}
 		out, isText, ok := program.AppendJSON(dst, r)
 		switch {
 		case !ok:
-			return dst, absent
+			return dst, kindAbsent
 		case isText:
-			return out, text
+			return out, kindString
 		}
-		return out, literal
+		return out, kindRawJSON
 	}, nil
 }

@@ -7,7 +7,7 @@ import (
 )
 
 // coalesce is %COALESCE({"operators":[…]})%: the first of several operators that has a value, be it empty, as in Envoy.
-func coalesce(p part, o Options) (operator, error) {
+func compileCoalesce(p token, o Options) (operator, error) {
 	var config struct {
 		Operators []json.RawMessage `json:"operators"`
 	}
@@ -19,33 +19,33 @@ func coalesce(p part, o Options) (operator, error) {
 	}
 	var list []operator
 	for i, raw := range config.Operators {
-		inner, err := coalescePart(raw)
+		inner, err := parseCoalesceOperand(raw)
 		if err == nil {
-			var op built
-			if op, err = build(inner, o); err == nil {
-				list = append(list, op.text)
+			var op compiledCommand
+			if op, err = compileCommand(inner, o); err == nil {
+				list = append(list, op.textOp)
 			}
 		}
 		if err != nil {
 			return nil, fmt.Errorf("operators[%d]: %w", i, err)
 		}
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)
 		for _, op := range list {
 			out, k := op(dst, r)
-			if k != absent {
+			if k != kindAbsent {
 				return out, k
 			}
 			dst = out[:start]
 		}
-		return dst, absent
+		return dst, kindAbsent
 	}, nil
 }
 
 // coalescePart reads one operator: a name, or an object with command, param and max_length.
-func coalescePart(raw json.RawMessage) (part, error) {
-	p := part{max: -1}
+func parseCoalesceOperand(raw json.RawMessage) (token, error) {
+	p := token{maxLen: -1}
 	if json.Unmarshal(raw, &p.command) == nil {
 		p.text = p.command
 		return p, nil
@@ -66,7 +66,7 @@ func coalescePart(raw json.RawMessage) (part, error) {
 		p.arg, p.hasArg = *long.Param, true
 	}
 	if long.MaxLength != nil {
-		p.max = max(*long.MaxLength, 0)
+		p.maxLen = max(*long.MaxLength, 0)
 	}
 	return p, nil
 }

@@ -9,27 +9,27 @@ import (
 )
 
 // millis is a duration in whole milliseconds, cut off as Envoy does.
-func millis(get func(*record) telemetry.Millis) operator {
-	return span(get, time.Millisecond)
+func millisOperator(get func(*record) telemetry.Millis) operator {
+	return durationOperator(get, time.Millisecond)
 }
 
-func span(get func(*record) telemetry.Millis, unit time.Duration) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
+func durationOperator(get func(*record) telemetry.Millis, unit time.Duration) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		d, ok := get(r).Get()
 		if !ok {
-			return dst, absent
+			return dst, kindAbsent
 		}
-		return appendUint(dst, uint64(d/unit)), literal
+		return appendUint(dst, uint64(d/unit)), kindRawJSON
 	}
 }
 
 // since is the time from the start to a moment.
-func since(get func(*telemetry.Timing) telemetry.Moment) operator {
-	return millis(func(r *record) telemetry.Millis { return get(&r.Timing).SinceStart() })
+func sinceStartOperator(get func(*telemetry.Timing) telemetry.Moment) operator {
+	return millisOperator(func(r *record) telemetry.Millis { return get(&r.Timing).SinceStart() })
 }
 
 // commonDuration is %COMMON_DURATION(START:END:PRECISION)%.
-func commonDuration(p part, o Options) (operator, error) {
+func compileCommonDuration(p token, o Options) (operator, error) {
 	f := strings.Split(p.arg, ":")
 	if len(f) < 2 || len(f) > 3 {
 		return nil, fmt.Errorf("invalid argument %q: expected START:END, optionally followed by :ms, :us or :ns", p.arg)
@@ -54,22 +54,24 @@ func commonDuration(p part, o Options) (operator, error) {
 			return nil, fmt.Errorf("invalid argument %q: unknown time point; expected TUNNEL_BEG, DS_RX_BEG, DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, US_CX_END, US_TX_BEG, US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
 		}
 		o.Report("%COMMON_DURATION(" + p.arg + ")%: this time point is never recorded, so the operator prints nothing")
-		return nothing, nil
+		return appendAbsent, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {
-		o.want(telemetry.WantPolicyTime)
+		o.requestDetails(telemetry.WantPolicyTime)
 	}
-	return span(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
+	return durationOperator(func(r *record) telemetry.Millis { return to(&r.Timing).After(from(&r.Timing)) }, unit), nil
 }
 
 // nothing is an operator whose value is never there.
-func nothing(dst []byte, _ *record) ([]byte, kind) { return dst, absent }
+func appendAbsent(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindAbsent }
 
 // zero is a count of what does not happen here.
-func zero(dst []byte, _ *record) ([]byte, kind) { return append(dst, '0'), literal }
+func appendZero(dst []byte, _ *record) ([]byte, valueKind) { return append(dst, '0'), kindRawJSON }
 
 // empty is text that is always there and always empty.
-func empty(dst []byte, _ *record) ([]byte, kind) { return dst, text }
+func appendEmpty(dst []byte, _ *record) ([]byte, valueKind) { return dst, kindString }
 
 // localReply is text that is always there.
-func localReply(dst []byte, r *record) ([]byte, kind) { return append(dst, r.LocalReplyBody...), text }
+func appendLocalReplyBody(dst []byte, r *record) ([]byte, valueKind) {
+	return append(dst, r.LocalReplyBody...), kindString
+}

@@ -12,16 +12,16 @@ import (
 )
 
 // kind says what an operator has appended.
-type kind uint8
+type valueKind uint8
 
 const (
-	absent  kind = iota // nothing: the value is not there
-	text                // text, to be quoted in JSON
-	literal             // a JSON value already: a number, a struct
+	kindAbsent  valueKind = iota // nothing: the value is not there
+	kindString                   // text, to be quoted in JSON
+	kindRawJSON                  // a JSON value already: a number, a struct
 )
 
 // operator appends one value of a record to dst.
-type operator func(dst []byte, r *telemetry.Record) ([]byte, kind)
+type operator func(dst []byte, r *telemetry.Record) ([]byte, valueKind)
 
 // Options are what formats take from the process. The zero value is usable.
 type Options struct {
@@ -47,7 +47,7 @@ type Options struct {
 	OmitEmpty bool
 }
 
-func (o *Options) want(d telemetry.Details) {
+func (o *Options) requestDetails(d telemetry.Details) {
 	if o.Want != nil {
 		o.Want(d)
 	}
@@ -56,48 +56,48 @@ func (o *Options) want(d telemetry.Details) {
 // Format is a compiled format string. It is immutable and may be used by any number of goroutines.
 type Format struct {
 	ops       []operator
-	steps     []step // the same, with the plain text where it is; tail is what follows the last operator
+	steps     []formatStep // the same, with the plain text where it is; tail is what follows the last operator
 	tail      string
-	json      operator // of a format that is one operator: its value in JSON
+	jsonOp    operator // of a format that is one operator: its value in JSON
 	constant  string   // the whole text, if there is no operator in it
 	isConst   bool
 	omitEmpty bool
 }
 
 // step is an operator with the plain text before it.
-type step struct {
-	before string
-	has    value // in place of the operator, where there is one: that saves a call for each
-	op     operator
+type formatStep struct {
+	prefix    string
+	getString stringGetter // in place of the operator, where there is one: that saves a call for each
+	op        operator
 }
 
 // Compile translates a format string. The error names the operator that is unknown or malformed.
 func Compile(s string, o Options) (*Format, error) {
-	var stray func(error)
+	var onStrayPercent func(error)
 	if o.Partial {
-		stray = func(err error) { o.Report(err.Error() + "; the percent sign is printed literally") }
+		onStrayPercent = func(err error) { o.Report(err.Error() + "; the percent sign is printed literally") }
 	}
-	parts, err := parse(s, stray)
+	parts, err := tokenize(s, onStrayPercent)
 	if err != nil {
 		return nil, err
 	}
 	f := &Format{omitEmpty: o.OmitEmpty}
 	for _, p := range parts {
 		if p.command == "" {
-			f.ops = append(f.ops, constant(p.text))
+			f.ops = append(f.ops, constantOperator(p.text))
 			f.tail = p.text // two of these never follow each other
 			continue
 		}
-		op, err := build(p, o)
+		op, err := compileCommand(p, o)
 		if err != nil {
 			if !o.Partial {
 				return nil, fmt.Errorf("operator %%%s%%: %w", p.text, err)
 			}
 			o.Report(fmt.Sprintf("operator %%%s%% prints nothing: %v", p.text, err))
-			op = built{text: nothing, json: nothing}
+			op = compiledCommand{textOp: appendAbsent, jsonOp: appendAbsent}
 		}
-		f.ops, f.json = append(f.ops, op.text), op.json
-		f.steps, f.tail = append(f.steps, step{f.tail, op.has, op.text}), ""
+		f.ops, f.jsonOp = append(f.ops, op.textOp), op.jsonOp
+		f.steps, f.tail = append(f.steps, formatStep{f.tail, op.getString, op.textOp}), ""
 	}
 	switch {
 	case len(parts) == 0:
@@ -115,22 +115,22 @@ func (f *Format) Constant() (s string, ok bool) { return f.constant, f.isConst }
 func (f *Format) Append(dst []byte, r *telemetry.Record) []byte {
 	for i := range f.steps {
 		s := &f.steps[i]
-		if len(s.before) == 1 { // a blank, mostly: no call for a single byte
-			dst = append(dst, s.before[0])
+		if len(s.prefix) == 1 { // a blank, mostly: no call for a single byte
+			dst = append(dst, s.prefix[0])
 		} else {
-			dst = append(dst, s.before...)
+			dst = append(dst, s.prefix...)
 		}
-		there := false
-		if s.has != nil {
+		present := false
+		if s.getString != nil {
 			var v string
-			v, there = s.has(r)
+			v, present = s.getString(r)
 			dst = append(dst, v...)
 		} else {
-			var k kind
+			var k valueKind
 			dst, k = s.op(dst, r)
-			there = k != absent
+			present = k != kindAbsent
 		}
-		if !there && !f.omitEmpty {
+		if !present && !f.omitEmpty {
 			dst = append(dst, '-')
 		}
 	}
@@ -144,8 +144,8 @@ func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 	if f.isConst {
 		return f.constant, true
 	}
-	buf := scratch.Get().(*[]byte)
-	defer scratch.Put(buf)
+	buf := scratchPool.Get().(*[]byte)
+	defer scratchPool.Put(buf)
 	if *buf, ok = f.AppendValue((*buf)[:0], r); !ok {
 		return "", false
 	}
@@ -153,7 +153,7 @@ func (f *Format) Value(r *telemetry.Record) (s string, ok bool) {
 }
 
 // scratch is where values are put together; operators are called through pointers, so a buffer on the stack would not stay there.
-var scratch = sync.Pool{New: func() any { return new([]byte) }}
+var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // AppendValue adds what Value returns to dst.
 func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bool) {
@@ -162,9 +162,9 @@ func (f *Format) AppendValue(dst []byte, r *telemetry.Record) (out []byte, ok bo
 	}
 	operators := len(f.ops)
 	for _, op := range f.ops {
-		var k kind
+		var k valueKind
 		dst, k = op(dst, r)
-		if k != absent {
+		if k != kindAbsent {
 			ok = true
 		} else if !f.omitEmpty && operators > 1 {
 			dst = append(dst, '-')
@@ -178,51 +178,51 @@ func (f *Format) appendJSON(dst []byte, r *telemetry.Record) ([]byte, bool) {
 	if len(f.ops) == 1 && !f.isConst {
 		start := len(dst)
 		dst = append(dst, '"')
-		var k kind
-		switch dst, k = f.json(dst, r); k {
-		case absent:
+		var k valueKind
+		switch dst, k = f.jsonOp(dst, r); k {
+		case kindAbsent:
 			return append(dst[:start], "null"...), false
-		case literal:
+		case kindRawJSON:
 			copy(dst[start:], dst[start+1:])
 			return dst[:len(dst)-1], true
 		default:
-			return append(escape(dst, start+1), '"'), true
+			return append(escapeJSONInPlace(dst, start+1), '"'), true
 		}
 	}
 	dst = append(dst, '"')
 	for _, op := range f.ops {
 		start := len(dst)
-		var k kind
-		if dst, k = op(dst, r); k == absent && !f.omitEmpty {
+		var k valueKind
+		if dst, k = op(dst, r); k == kindAbsent && !f.omitEmpty {
 			dst = append(dst, '-')
 		}
-		dst = escape(dst, start) // one by one: a header that is not UTF-8 must not spoil the text beside it
+		dst = escapeJSONInPlace(dst, start) // one by one: a header that is not UTF-8 must not spoil the text beside it
 	}
 	return append(dst, '"'), true
 }
 
-func constant(s string) operator {
-	return func(dst []byte, _ *telemetry.Record) ([]byte, kind) { return append(dst, s...), text }
+func constantOperator(s string) operator {
+	return func(dst []byte, _ *telemetry.Record) ([]byte, valueKind) { return append(dst, s...), kindString }
 }
 
 // part is a piece of a format string: either plain text, or a command with its argument.
-type part struct {
+type token struct {
 	text    string // plain text; for a command, its source without the percent signs
 	command string
 	arg     string
 	hasArg  bool
-	max     int // :LENGTH, or -1
+	maxLen  int // :LENGTH, or -1
 }
 
 // parse splits a format string. It follows Envoy's grammar, %COMMAND(ARGUMENT):LENGTH%, where ARGUMENT ends at the first
 // ")" that is followed by the rest of a command; so START_TIME may have percent signs in its argument. A percent sign that begins no
 // command is an error, or, if stray is set, plain text that stray is told of.
-func parse(s string, stray func(error)) ([]part, error) {
-	var parts []part
+func tokenize(s string, onStrayPercent func(error)) ([]token, error) {
+	var parts []token
 	var plain strings.Builder
 	flush := func() {
 		if plain.Len() > 0 {
-			parts = append(parts, part{text: plain.String()})
+			parts = append(parts, token{text: plain.String()})
 			plain.Reset()
 		}
 	}
@@ -240,10 +240,10 @@ func parse(s string, stray func(error)) ([]part, error) {
 		p, n := parseCommand(s[i+1:])
 		if n == 0 {
 			err := fmt.Errorf("format %q: invalid operator at position %d (expected %%NAME%%, %%NAME(ARGUMENT)%% or %%NAME(ARGUMENT):LENGTH%%; write %%%% for a percent sign)", s, i)
-			if stray == nil {
+			if onStrayPercent == nil {
 				return nil, err
 			}
-			stray(err)
+			onStrayPercent(err)
 			plain.WriteByte('%')
 			i++
 			continue
@@ -258,35 +258,35 @@ func parse(s string, stray func(error)) ([]part, error) {
 
 // parseCommand reads a command behind its first percent sign, and returns the length read including the closing one; 0 if
 // there is none.
-func parseCommand(s string) (part, int) {
+func parseCommand(s string) (token, int) {
 	n := 0
 	for n < len(s) && (s[n] >= 'A' && s[n] <= 'Z' || s[n] >= '0' && s[n] <= '9' || s[n] == '_') {
 		n++
 	}
 	if n == 0 {
-		return part{}, 0
+		return token{}, 0
 	}
 	if n < len(s) && s[n] == '(' {
 		for end := n + 1; end < len(s); end++ {
 			if s[end] != ')' {
 				continue
 			}
-			if length, m := parseTail(s[end+1:]); m > 0 {
+			if length, m := parseLengthSuffix(s[end+1:]); m > 0 {
 				total := end + 1 + m
-				return part{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, max: length}, total
+				return token{text: s[:total-1], command: s[:n], arg: s[n+1 : end], hasArg: end > n+1, maxLen: length}, total
 			}
 		}
-		return part{}, 0
+		return token{}, 0
 	}
-	length, m := parseTail(s[n:])
+	length, m := parseLengthSuffix(s[n:])
 	if m == 0 {
-		return part{}, 0
+		return token{}, 0
 	}
-	return part{text: s[:n+m-1], command: s[:n], max: length}, n + m
+	return token{text: s[:n+m-1], command: s[:n], maxLen: length}, n + m
 }
 
 // parseTail reads "%" or ":123%".
-func parseTail(s string) (length, n int) {
+func parseLengthSuffix(s string) (length, n int) {
 	if strings.HasPrefix(s, "%") {
 		return -1, 1
 	}

@@ -15,18 +15,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-type headers map[string]string
+type headerMap map[string]string
 
-func (h headers) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
 
-type state map[string]string
+type fakeFilterState map[string]string
 
-func (s state) Plain(key string) (string, bool)       { v, ok := s[key]; return v, ok }
-func (s state) Field(key, name string) (string, bool) { v, ok := s[key+"."+name]; return v, ok }
+func (s fakeFilterState) Plain(key string) (string, bool) { v, ok := s[key]; return v, ok }
+func (s fakeFilterState) Field(key, name string) (string, bool) {
+	v, ok := s[key+"."+name]
+	return v, ok
+}
 
-type metadata struct{}
+type fakeMetadata struct{}
 
-func (metadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+func (fakeMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	all := map[telemetry.MetadataSource]map[string]any{
 		telemetry.MetadataRequest: {"envoy.filters.http.jwt_authn": map[string]any{"payload": map[string]any{"sub": "alice", "exp": 17}}},
 		telemetry.MetadataRoute:   {"istio": map[string]any{"config": "reviews-route"}},
@@ -46,15 +49,15 @@ func (metadata) Lookup(source telemetry.MetadataSource, namespace string, path [
 	return out
 }
 
-var records = map[string]*telemetry.Record{
+var sampleRecords = map[string]*telemetry.Record{
 	"empty": {},
 	"get": {
 		Start:    time.Date(2026, 11, 23, 9, 5, 7, 42123456, time.UTC),
 		Duration: telemetry.Took(12900 * time.Microsecond), UpstreamServiceTime: telemetry.Took(11 * time.Millisecond),
 		Protocol: telemetry.HTTP11, Method: "GET", Path: "/reviews/1?full=1", Authority: "reviews:8000", Scheme: "http",
-		RequestHeaders:   headers{"user-agent": "curl/8.5.0", "x-empty": ""},
-		ResponseHeaders:  headers{"content-type": "application/json"},
-		ResponseTrailers: headers{"x-sum": "abc"},
+		RequestHeaders:   headerMap{"user-agent": "curl/8.5.0", "x-empty": ""},
+		ResponseHeaders:  headerMap{"content-type": "application/json"},
+		ResponseTrailers: headerMap{"x-sum": "abc"},
 		RequestID:        "6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f",
 		ResponseCode:     200, ResponseCodeDetails: "via_upstream", BytesSent: 357,
 		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), DownstreamLocal: netip.MustParseAddrPort("10.96.0.10:8000"),
@@ -64,7 +67,7 @@ var records = map[string]*telemetry.Record{
 		PeerPrincipal: "spiffe://cluster.local/ns/default/sa/curl",
 		Source:        &telemetry.Peer{Workload: "curl"},
 		Destination:   &telemetry.Peer{Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews"},
-		FilterState:   state{"my.key": "mine", "envoy.filters.listener.original_dst.local_ip": "10.96.0.10:8000"}, Metadata: metadata{},
+		FilterState:   fakeFilterState{"my.key": "mine", "envoy.filters.listener.original_dst.local_ip": "10.96.0.10:8000"}, Metadata: fakeMetadata{},
 		EarlierHosts: "10.244.1.8:8000,",
 		Timing: telemetry.Timing{
 			DownstreamLastRx: telemetry.At(0), UpstreamFirstTx: telemetry.At(900 * time.Microsecond), UpstreamLastTx: telemetry.At(2 * time.Millisecond),
@@ -89,7 +92,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-var options = Options{
+var testOptions = Options{
 	Hostname: "waypoint-7d",
 	Env: func(name string) (string, bool) {
 		if name == "POD" {
@@ -124,17 +127,17 @@ func TestTextFixtures(t *testing.T) {
 			if err != nil {
 				t.Fatalf("line %d: %v", line, err)
 			}
-			c, err := Compile(format, options)
+			c, err := Compile(format, testOptions)
 			if err != nil {
 				t.Errorf("line %d: %v", line, err)
 				continue
 			}
-			if got := string(c.Append(nil, records[record])); got != want {
+			if got := string(c.Append(nil, sampleRecords[record])); got != want {
 				t.Errorf("line %d:\n got %q\nwant %q", line, got, want)
 			}
 		case "error":
 			cases++
-			if _, err := Compile(format, options); err == nil || !strings.Contains(err.Error(), value) {
+			if _, err := Compile(format, testOptions); err == nil || !strings.Contains(err.Error(), value) {
 				t.Errorf("line %d: error is %v, want it to contain %q", line, err, value)
 			}
 		default:
@@ -148,7 +151,7 @@ func TestTextFixtures(t *testing.T) {
 	}
 }
 
-const istioJSON = `{
+const istioDefaultJSONFormat = `{
  "start_time": "%START_TIME%", "route_name": "%ROUTE_NAME%", "method": "%REQ(:METHOD)%", "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%",
  "protocol": "%PROTOCOL%", "response_code": "%RESPONSE_CODE%", "response_flags": "%RESPONSE_FLAGS%",
  "response_code_details": "%RESPONSE_CODE_DETAILS%", "connection_termination_details": "%CONNECTION_TERMINATION_DETAILS%",
@@ -159,13 +162,13 @@ const istioJSON = `{
  "upstream_local_address": "%UPSTREAM_LOCAL_ADDRESS%", "downstream_local_address": "%DOWNSTREAM_LOCAL_ADDRESS%",
  "downstream_remote_address": "%DOWNSTREAM_REMOTE_ADDRESS%", "requested_server_name": "%REQUESTED_SERVER_NAME%"}`
 
-func mustJSON(t *testing.T, src string, omit bool) *JSON {
+func mustCompileJSON(t *testing.T, src string, omit bool) *JSON {
 	t.Helper()
 	s := &structpb.Struct{}
 	if err := s.UnmarshalJSON([]byte(src)); err != nil {
 		t.Fatal(err)
 	}
-	o := options
+	o := testOptions
 	o.OmitEmpty, o.Report = omit, func(string) {}
 	j, err := CompileJSON(s, o)
 	if err != nil {
@@ -175,12 +178,12 @@ func mustJSON(t *testing.T, src string, omit bool) *JSON {
 }
 
 // Numbers stay numbers, absent values are null, keys are sorted, constants and nesting stay, mixed text is a string.
-func TestJSON(t *testing.T) {
+func TestJSONFormatOutput(t *testing.T) {
 	for _, c := range []struct {
 		name, record, format, want string
 		omit                       bool
 	}{
-		{"istio's default", "get", istioJSON, `{"authority":"reviews:8000","bytes_received":0,"bytes_sent":357,"connection_termination_details":null,"downstream_local_address":"10.96.0.10:8000","downstream_remote_address":"10.244.0.5:41522","duration":12,"method":"GET","path":"/reviews/1?full=1","protocol":"HTTP/1.1","request_id":"6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f","requested_server_name":null,"response_code":200,"response_code_details":"via_upstream","response_flags":"-","route_name":"default","start_time":"2026-11-23T09:05:07.042Z","upstream_cluster":"inbound-vip|8000|http|reviews.default.svc.cluster.local","upstream_host":"envoy://connect_originate/10.244.1.7:8000","upstream_local_address":"envoy://internal_client_address/","upstream_service_time":"11","upstream_transport_failure_reason":null,"user_agent":"curl/8.5.0","x_forwarded_for":null}`, false},
+		{"istio's default", "get", istioDefaultJSONFormat, `{"authority":"reviews:8000","bytes_received":0,"bytes_sent":357,"connection_termination_details":null,"downstream_local_address":"10.96.0.10:8000","downstream_remote_address":"10.244.0.5:41522","duration":12,"method":"GET","path":"/reviews/1?full=1","protocol":"HTTP/1.1","request_id":"6d4a1f5e-0b1c-9f3a-8f7e-1c2b3a4d5e6f","requested_server_name":null,"response_code":200,"response_code_details":"via_upstream","response_flags":"-","route_name":"default","start_time":"2026-11-23T09:05:07.042Z","upstream_cluster":"inbound-vip|8000|http|reviews.default.svc.cluster.local","upstream_host":"envoy://connect_originate/10.244.1.7:8000","upstream_local_address":"envoy://internal_client_address/","upstream_service_time":"11","upstream_transport_failure_reason":null,"user_agent":"curl/8.5.0","x_forwarded_for":null}`, false},
 		{"mixed and constant", "get", `{"b":"%REQ(:METHOD)% %REQ(NONE)%","a":{"n":1.5,"t":true,"z":null,"l":["x","%RESPONSE_CODE%","%REQ(NONE)%"]}}`,
 			`{"a":{"l":["x",200,null],"n":1.5,"t":true,"z":null},"b":"GET -"}`, false},
 		{"omit empty", "get", `{"a":{"x":"%REQ(NONE)%"},"b":"%REQ(:METHOD)%%REQ(NONE)%","c":["%REQ(NONE)%"],"d":"%REQ(NONE)%"}`,
@@ -193,7 +196,7 @@ func TestJSON(t *testing.T) {
 			`{"d":9,"e":"-","m":{"exp":17,"sub":"alice"},"s":"ali","t":"/re"}`, false},
 		{"hostile path", "nasty", `{"p\"":"%REQ(:PATH)%","m":"%REQ(:METHOD)%x"}`, `{"m":"GETx","p\"":"/\u0022\u005c\u000a\u0001\u007f\u00ff \u00c3\u00a9"}`, false},
 	} {
-		got := string(mustJSON(t, c.format, c.omit).Append(nil, records[c.record]))
+		got := string(mustCompileJSON(t, c.format, c.omit).Append(nil, sampleRecords[c.record]))
 		if got != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.name, got, c.want)
 		}
@@ -205,13 +208,13 @@ func TestJSON(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := CompileJSON(s, options); err == nil || !strings.Contains(err.Error(), `"key"`) || !strings.Contains(err.Error(), "NOPE") {
+	if _, err := CompileJSON(s, testOptions); err == nil || !strings.Contains(err.Error(), `"key"`) || !strings.Contains(err.Error(), "NOPE") {
 		t.Errorf("error is %v, want key and operator in it", err)
 	}
 }
 
 // Value is what header values and tags use: absent is not "-".
-func TestValue(t *testing.T) {
+func TestValueReportsAbsence(t *testing.T) {
 	for _, c := range []struct {
 		format, want string
 		ok           bool
@@ -219,24 +222,24 @@ func TestValue(t *testing.T) {
 		{"fixed", "fixed", true}, {"", "", true}, {"%REQ(NONE)%", "", false}, {"%REQ(:METHOD)%", "GET", true},
 		{"%REQ(x-empty)%", "", true}, {"a-%REQ(NONE)%-%REQ(:METHOD)%", "a---GET", true},
 	} {
-		f, err := Compile(c.format, options)
+		f, err := Compile(c.format, testOptions)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, ok := f.Value(records["get"]); got != c.want || ok != c.ok {
+		if got, ok := f.Value(sampleRecords["get"]); got != c.want || ok != c.ok {
 			t.Errorf("%q: %q, %v; want %q, %v", c.format, got, ok, c.want, c.ok)
 		}
 	}
 }
 
 // Text and JSON lines of the default formats do not allocate once the buffer is large enough.
-func TestNoAllocation(t *testing.T) {
-	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% %DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", options)
+func TestAppendDoesNotAllocate(t *testing.T) {
+	f, err := Compile("[%START_TIME%] %REQ(:METHOD)% %REQ(USER-AGENT)% %RESPONSE_CODE% %RESPONSE_FLAGS% %DURATION% %DOWNSTREAM_REMOTE_ADDRESS% %UPSTREAM_HOST%\n", testOptions)
 	if err != nil {
 		t.Fatal(err)
 	}
-	j := mustJSON(t, istioJSON, false)
-	buf, r := make([]byte, 0, 4096), records["get"]
+	j := mustCompileJSON(t, istioDefaultJSONFormat, false)
+	buf, r := make([]byte, 0, 4096), sampleRecords["get"]
 	if n := testing.AllocsPerRun(100, func() { buf = f.Append(buf[:0], r) }); n != 0 {
 		t.Errorf("text: %v allocations", n)
 	}
@@ -251,11 +254,11 @@ func FuzzCompile(f *testing.F) {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {
-		c, err := Compile(s, options)
+		c, err := Compile(s, testOptions)
 		if err != nil {
 			return
 		}
-		for _, r := range records {
+		for _, r := range sampleRecords {
 			if out, _ := c.appendJSON(nil, r); !json.Valid(out) {
 				t.Errorf("%q gives %q, which is not JSON", s, out)
 			}
@@ -271,14 +274,14 @@ func FuzzRequest(f *testing.F) {
 	for _, s := range []string{
 		"%REQ(:PATH)% %REQ(X-FORWARDED-FOR):10%", "%QUERY_PARAM(x)%", "%QUERY_PARAMS(DECODED)%", "%PATH(NQ)%", "%REQ(USER-AGENT)%", "%REQUESTED_SERVER_NAME(HOST_FIRST)%",
 	} {
-		c, err := Compile(s, options)
+		c, err := Compile(s, testOptions)
 		if err != nil {
 			f.Fatal(err)
 		}
 		formats = append(formats, c)
 	}
 	f.Fuzz(func(t *testing.T, path, agent, forwarded string) {
-		r := &record{Path: path, Authority: agent, RequestHeaders: headers{"user-agent": agent, "x-forwarded-for": forwarded}}
+		r := &record{Path: path, Authority: agent, RequestHeaders: headerMap{"user-agent": agent, "x-forwarded-for": forwarded}}
 		for i, c := range formats {
 			if out, _ := c.appendJSON(nil, r); !json.Valid(out) {
 				t.Errorf("format %d gives %q, which is not JSON", i, out)
@@ -293,12 +296,12 @@ func BenchmarkText(b *testing.B) {
 		`%RESPONSE_CODE_DETAILS% %CONNECTION_TERMINATION_DETAILS% "%UPSTREAM_TRANSPORT_FAILURE_REASON%" %BYTES_RECEIVED% %BYTES_SENT% `+
 		`%DURATION% %RESP(X-ENVOY-UPSTREAM-SERVICE-TIME)% "%REQ(X-FORWARDED-FOR)%" "%REQ(USER-AGENT)%" "%REQ(X-REQUEST-ID)%" `+
 		`"%REQ(:AUTHORITY)%" "%UPSTREAM_HOST%" %UPSTREAM_CLUSTER_RAW% %UPSTREAM_LOCAL_ADDRESS% %DOWNSTREAM_LOCAL_ADDRESS% `+
-		`%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%`+"\n", options)
+		`%DOWNSTREAM_REMOTE_ADDRESS% %REQUESTED_SERVER_NAME% %ROUTE_NAME%`+"\n", testOptions)
 	if err != nil {
 		b.Fatal(err)
 	}
 	var buf []byte
-	r := records["get"]
+	r := sampleRecords["get"]
 	b.ReportAllocs()
 	for b.Loop() {
 		buf = f.Append(buf[:0], r)
@@ -306,7 +309,7 @@ func BenchmarkText(b *testing.B) {
 }
 
 // In a log one mistake costs one column: what is around it is printed.
-func TestPartial(t *testing.T) {
+func TestPartialSkipsInvalidOperators(t *testing.T) {
 	var notes []string
 	f, err := Compile(`100% of %REQ(:METHOD)% [%NO_SUCH%] %req(:path)% %REQ% %PROTOCOL%%%%`, Options{Partial: true, Report: func(n string) { notes = append(notes, n) }})
 	if err != nil {

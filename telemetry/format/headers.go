@@ -9,9 +9,9 @@ import (
 )
 
 // find gives the first line of one header, out of any headers; also out of none, which are nil.
-type find = func(telemetry.Headers) (value string, ok bool)
+type headerLookup = func(telemetry.Headers) (value string, ok bool)
 
-func (o *Options) finder(name string) find {
+func (o *Options) newHeaderLookup(name string) headerLookup {
 	if o.Find != nil {
 		if f := o.Find(name); f != nil {
 			return f
@@ -21,16 +21,16 @@ func (o *Options) finder(name string) find {
 }
 
 // headerCommands are those that print a header.
-var headerCommands = map[string]func(name string, f find) value{
-	"REQ":              requestHeader,
-	"STREAM_INFO_REQ":  requestHeader,
-	"REQUEST_HEADER":   requestHeader,
-	"RESP":             responseHeader,
-	"RESPONSE_HEADER":  responseHeader,
-	"TRAILER":          responseTrailer,
-	"RESPONSE_TRAILER": responseTrailer,
-	"REQ_WITHOUT_QUERY": func(name string, f find) value {
-		whole := requestHeader(name, f)
+var headerCommands = map[string]func(name string, f headerLookup) stringGetter{
+	"REQ":              requestHeaderGetter,
+	"STREAM_INFO_REQ":  requestHeaderGetter,
+	"REQUEST_HEADER":   requestHeaderGetter,
+	"RESP":             responseHeaderGetter,
+	"RESPONSE_HEADER":  responseHeaderGetter,
+	"TRAILER":          responseTrailerGetter,
+	"RESPONSE_TRAILER": responseTrailerGetter,
+	"REQ_WITHOUT_QUERY": func(name string, f headerLookup) stringGetter {
+		whole := requestHeaderGetter(name, f)
 		return func(r *record) (string, bool) {
 			v, ok := whole(r)
 			v, _, _ = strings.Cut(v, "?")
@@ -41,7 +41,7 @@ var headerCommands = map[string]func(name string, f find) value{
 
 // header reads the argument "NAME" or "NAME?ALTERNATIVE". A header that is there but empty prints as empty text, not as
 // absent, and of several lines the first one prints: that is what Envoy does.
-func header(p part, of func(name string) value) (value, error) {
+func compileHeaderGetter(p token, newGetter func(name string) stringGetter) (stringGetter, error) {
 	name, alt, alternative := strings.Cut(strings.ToLower(p.arg), "?")
 	if !p.hasArg {
 		return nil, errors.New("the operator requires a header name in parentheses")
@@ -52,11 +52,11 @@ func header(p part, of func(name string) value) (value, error) {
 	if strings.ContainsAny(p.arg, "\r\n\x00") {
 		return nil, errors.New("a header name must not contain line breaks")
 	}
-	first := of(name)
+	first := newGetter(name)
 	if !alternative || alt == "" {
 		return first, nil
 	}
-	second := of(alt)
+	second := newGetter(alt)
 	return func(r *record) (string, bool) {
 		if v, ok := first(r); ok {
 			return v, true
@@ -66,30 +66,30 @@ func header(p part, of func(name string) value) (value, error) {
 }
 
 // requestHeader takes what the record has from there, as its RequestHeader does.
-func requestHeader(name string, f find) value {
+func requestHeaderGetter(name string, f headerLookup) stringGetter {
 	switch name {
 	case ":method":
-		return func(r *record) (string, bool) { return orLine(r.Method, r, f) }
+		return func(r *record) (string, bool) { return fieldOrHeader(r.Method, r, f) }
 	case ":path":
-		return func(r *record) (string, bool) { return orLine(r.Path, r, f) }
+		return func(r *record) (string, bool) { return fieldOrHeader(r.Path, r, f) }
 	case ":authority", "host":
-		return func(r *record) (string, bool) { return orLine(r.Authority, r, f) }
+		return func(r *record) (string, bool) { return fieldOrHeader(r.Authority, r, f) }
 	case ":scheme":
-		return func(r *record) (string, bool) { return orLine(r.Scheme, r, f) }
+		return func(r *record) (string, bool) { return fieldOrHeader(r.Scheme, r, f) }
 	case "x-request-id":
-		return func(r *record) (string, bool) { return orLine(r.RequestID, r, f) }
+		return func(r *record) (string, bool) { return fieldOrHeader(r.RequestID, r, f) }
 	}
 	return func(r *record) (string, bool) { return f(r.RequestHeaders) }
 }
 
-func orLine(v string, r *record, f find) (string, bool) {
+func fieldOrHeader(v string, r *record, f headerLookup) (string, bool) {
 	if v != "" {
 		return v, true
 	}
 	return f(r.RequestHeaders)
 }
 
-func responseHeader(name string, f find) value {
+func responseHeaderGetter(name string, f headerLookup) stringGetter {
 	return func(r *record) (string, bool) {
 		if v, ok := f(r.ResponseHeaders); ok && name != ":status" {
 			return v, true
@@ -98,6 +98,6 @@ func responseHeader(name string, f find) value {
 	}
 }
 
-func responseTrailer(_ string, f find) value {
+func responseTrailerGetter(_ string, f headerLookup) stringGetter {
 	return func(r *record) (string, bool) { return f(r.ResponseTrailers) }
 }

@@ -16,7 +16,7 @@ import (
 
 // JSON is a compiled json_format: a tree of constants and formats. Immutable, usable by any number of goroutines.
 type JSON struct {
-	root      *object
+	root      *objectNode
 	omitEmpty bool
 }
 
@@ -40,18 +40,18 @@ func (j *JSON) Append(dst []byte, r *telemetry.Record) []byte {
 }
 
 // node is a value in the tree. append adds it as JSON; present is false when it is absent and may be left out.
-type node interface {
+type jsonNode interface {
 	append(dst []byte, r *telemetry.Record, omit bool) (out []byte, present bool)
 }
 
-type object struct{ fields []field }
+type objectNode struct{ fields []objectField }
 
-type field struct {
+type objectField struct {
 	key   string // quoted, with the colon
-	value node
+	value jsonNode
 }
 
-type list struct{ values []node }
+type listNode struct{ values []jsonNode }
 
 type constantNode string
 
@@ -65,7 +65,7 @@ func (n formatNode) append(dst []byte, r *telemetry.Record, _ bool) ([]byte, boo
 	return n.f.appendJSON(dst, r)
 }
 
-func (o *object) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool) {
+func (o *objectNode) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool) {
 	dst = append(dst, '{')
 	empty := true
 	for i := range o.fields {
@@ -84,7 +84,7 @@ func (o *object) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, boo
 	return append(dst, '}'), !empty
 }
 
-func (l *list) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool) {
+func (l *listNode) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool) {
 	dst = append(dst, '[')
 	empty := true
 	for _, v := range l.values {
@@ -102,24 +102,24 @@ func (l *list) append(dst []byte, r *telemetry.Record, omit bool) ([]byte, bool)
 	return append(dst, ']'), true
 }
 
-func compileObject(s *structpb.Struct, o Options) (*object, error) {
-	out := &object{}
+func compileObject(s *structpb.Struct, o Options) (*objectNode, error) {
+	out := &objectNode{}
 	for _, key := range slices.Sorted(maps.Keys(s.GetFields())) {
 		v, err := compileValue(s.GetFields()[key], o)
 		if err != nil {
 			return nil, fmt.Errorf("json_format key %q: %w", key, err)
 		}
-		quoted := append(escape(append([]byte{'"'}, key...), 1), '"', ':')
-		out.fields = append(out.fields, field{string(quoted), v})
+		quoted := append(escapeJSONInPlace(append([]byte{'"'}, key...), 1), '"', ':')
+		out.fields = append(out.fields, objectField{string(quoted), v})
 	}
 	return out, nil
 }
 
-func compileValue(v *structpb.Value, o Options) (node, error) {
+func compileValue(v *structpb.Value, o Options) (jsonNode, error) {
 	switch v := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		if !strings.Contains(v.StringValue, "%") {
-			return constantNode(append(escape(append([]byte{'"'}, v.StringValue...), 1), '"')), nil
+			return constantNode(append(escapeJSONInPlace(append([]byte{'"'}, v.StringValue...), 1), '"')), nil
 		}
 		f, err := Compile(v.StringValue, o)
 		if err != nil {
@@ -136,7 +136,7 @@ func compileValue(v *structpb.Value, o Options) (node, error) {
 	case *structpb.Value_StructValue:
 		return compileObject(v.StructValue, o)
 	case *structpb.Value_ListValue:
-		l := &list{}
+		l := &listNode{}
 		for _, e := range v.ListValue.GetValues() {
 			n, err := compileValue(e, o)
 			if err != nil {
@@ -167,7 +167,7 @@ const hexDigits = "0123456789abcdef"
 
 // escape makes dst[start:] the inside of a JSON string, in place. Nearly always there is nothing to do. Text that is not UTF-8 has each
 // byte beyond ASCII as \u00XX, as in Envoy: a client must not be able to make a log line that is no JSON.
-func escape(dst []byte, start int) []byte {
+func escapeJSONInPlace(dst []byte, start int) []byte {
 	clean := true
 	for _, c := range dst[start:] {
 		if c < 0x20 || c == '"' || c == '\\' || c >= 0x7f {

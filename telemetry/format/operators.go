@@ -17,103 +17,103 @@ import (
 type record = telemetry.Record
 
 // built is the operator of one command, for the two places where it may stand.
-type built struct {
-	text operator // in text, and in JSON beside other text
-	json operator // alone in a JSON value
-	has  value    // what text prints, of a command that prints a value as it is; else nil
+type compiledCommand struct {
+	textOp    operator     // in text, and in JSON beside other text
+	jsonOp    operator     // alone in a JSON value
+	getString stringGetter // what text prints, of a command that prints a value as it is; else nil
 }
 
 // value is a text that a record has, or that is not there. Most of a log's line is made of these.
-type value func(*record) (text string, ok bool)
+type stringGetter func(*record) (text string, ok bool)
 
-func (v value) operator(dst []byte, r *record) ([]byte, kind) {
+func (v stringGetter) appendTo(dst []byte, r *record) ([]byte, valueKind) {
 	s, ok := v(r)
 	if !ok {
-		return dst, absent
+		return dst, kindAbsent
 	}
-	return append(dst, s...), text
+	return append(dst, s...), kindString
 }
 
-func (v value) built(max int) built {
-	b := built{text: limit(v.operator, max, false), json: limit(v.operator, max, true)}
+func (v stringGetter) toCommand(max int) compiledCommand {
+	b := compiledCommand{textOp: truncateOperator(v.appendTo, max, false), jsonOp: truncateOperator(v.appendTo, max, true)}
 	if max < 0 {
-		b.has = v
+		b.getString = v
 	}
 	return b
 }
 
 // twofold are the operators that print something else in text than alone in a JSON value. They see to their length themselves.
-var twofold = map[string]func(part, Options) (built, error){
-	"UPSTREAM_LOCAL_PORT":  upstreamPort(upstreamLocal, upstreamLocalInternal),
-	"UPSTREAM_REMOTE_PORT": upstreamPort(upstreamRemote, upstreamInternal),
-	"ENVIRONMENT":          environment,
-	"QUERY_PARAM":          queryParam,
-	"FILTER_STATE": func(p part, o Options) (built, error) {
-		op, err := filterStateOperator(p, o)
+var dualFormCommands = map[string]func(token, Options) (compiledCommand, error){
+	"UPSTREAM_LOCAL_PORT":  upstreamPortBuilder(upstreamLocal, upstreamLocalInternal),
+	"UPSTREAM_REMOTE_PORT": upstreamPortBuilder(upstreamRemote, upstreamRemoteInternal),
+	"ENVIRONMENT":          compileEnvironment,
+	"QUERY_PARAM":          compileQueryParam,
+	"FILTER_STATE": func(p token, o Options) (compiledCommand, error) {
+		op, err := compileFilterState(p, o)
 		if err == nil && (p.arg == telemetry.GRPCStatsKey || p.arg == telemetry.GRPCStatsKey+":TYPED") {
-			return built{text: limit(grpcStats("requestMessageCount", "responseMessageCount"), p.max, false),
-				json: grpcStats("request_message_count", "response_message_count")}, nil
+			return compiledCommand{textOp: truncateOperator(grpcStatsOperator("requestMessageCount", "responseMessageCount"), p.maxLen, false),
+				jsonOp: grpcStatsOperator("request_message_count", "response_message_count")}, nil
 		}
-		return built{text: limit(op, p.max, false), json: limit(op, p.max, true)}, err
+		return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)}, err
 	},
-	"TYPED_CEL": func(p part, o Options) (built, error) {
-		plain, err := celOperator(p, o, false)
+	"TYPED_CEL": func(p token, o Options) (compiledCommand, error) {
+		plain, err := compileCEL(p, o, false)
 		if err != nil {
-			return built{}, err
+			return compiledCommand{}, err
 		}
 		o.Report = func(string) {} // the same notes again
-		typed, err := celOperator(p, o, true)
-		return built{text: limit(plain, p.max, false), json: limit(typed, p.max, true)}, err
+		typed, err := compileCEL(p, o, true)
+		return compiledCommand{textOp: truncateOperator(plain, p.maxLen, false), jsonOp: truncateOperator(typed, p.maxLen, true)}, err
 	},
 }
 
 // build makes the operator of one command.
-func build(p part, o Options) (built, error) {
+func compileCommand(p token, o Options) (compiledCommand, error) {
 	var op operator
-	if b := twofold[p.command]; b != nil {
+	if b := dualFormCommands[p.command]; b != nil {
 		return b(p, o)
 	}
 	if headerOf := headerCommands[p.command]; headerOf != nil {
-		v, err := header(p, func(name string) value { return headerOf(name, o.finder(name)) })
+		v, err := compileHeaderGetter(p, func(name string) stringGetter { return headerOf(name, o.newHeaderLookup(name)) })
 		if err != nil {
-			return built{}, err
+			return compiledCommand{}, err
 		}
-		return v.built(p.max), nil
+		return v.toCommand(p.maxLen), nil
 	}
-	if v := fields[p.command]; v != nil {
+	if v := recordFieldCommands[p.command]; v != nil {
 		if p.hasArg {
-			return built{}, errors.New("does not accept an argument")
+			return compiledCommand{}, errors.New("does not accept an argument")
 		}
-		return v.built(p.max), nil
+		return v.toCommand(p.maxLen), nil
 	}
-	if plain, ok := plainOperators[p.command]; ok {
+	if plain, ok := noArgOperators[p.command]; ok {
 		if p.hasArg {
-			return built{}, errors.New("does not accept an argument")
+			return compiledCommand{}, errors.New("does not accept an argument")
 		}
 		op = plain
 	} else if p.command == "COALESCE" { // not in the table, which it reads
 		var err error
-		if op, err = coalesce(p, o); err != nil {
-			return built{}, err
+		if op, err = compileCoalesce(p, o); err != nil {
+			return compiledCommand{}, err
 		}
-	} else if newOperator, ok := argumentOperators[p.command]; ok {
+	} else if newOperator, ok := operatorBuilders[p.command]; ok {
 		var err error
 		if op, err = newOperator(p, o); err != nil {
-			return built{}, err
+			return compiledCommand{}, err
 		}
-	} else if o.Report != nil && envoyOnly[p.command] {
+	} else if o.Report != nil && unsupportedCommands[p.command] {
 		o.Report("%" + p.command + "% is not supported and prints nothing")
-		op = nothing
+		op = appendAbsent
 	} else {
-		return built{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
+		return compiledCommand{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
-	return built{text: limit(op, p.max, false), json: limit(op, p.max, true)}, nil
+	return compiledCommand{textOp: truncateOperator(op, p.maxLen, false), jsonOp: truncateOperator(op, p.maxLen, true)}, nil
 }
 
 // Operators are the names of all operators, sorted, those that print nothing here included.
 func Operators() []string {
 	all := []string{"COALESCE"}
-	for _, names := range []iter.Seq[string]{maps.Keys(twofold), maps.Keys(headerCommands), maps.Keys(fields), maps.Keys(plainOperators), maps.Keys(argumentOperators), maps.Keys(envoyOnly)} {
+	for _, names := range []iter.Seq[string]{maps.Keys(dualFormCommands), maps.Keys(headerCommands), maps.Keys(recordFieldCommands), maps.Keys(noArgOperators), maps.Keys(operatorBuilders), maps.Keys(unsupportedCommands)} {
 		all = slices.AppendSeq(all, names)
 	}
 	slices.Sort(all)
@@ -121,37 +121,37 @@ func Operators() []string {
 }
 
 // limit cuts an operator's output to max bytes (:LENGTH); in JSON text alone is cut.
-func limit(op operator, max int, json bool) operator {
+func truncateOperator(op operator, max int, json bool) operator {
 	if max < 0 {
 		return op
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		start := len(dst)
 		dst, k := op(dst, r)
-		if len(dst)-start > max && (k == text || !json) {
-			dst, k = dst[:start+max], text
+		if len(dst)-start > max && (k == kindString || !json) {
+			dst, k = dst[:start+max], kindString
 		}
 		return dst, k
 	}
 }
 
 // str makes an operator of a text field; empty is absent.
-func str(get func(*record) string) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
+func stringOperator(get func(*record) string) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := get(r)
 		if s == "" {
-			return dst, absent
+			return dst, kindAbsent
 		}
-		return append(dst, s...), text
+		return append(dst, s...), kindString
 	}
 }
 
 // underscored is str with blanks replaced, so that a reason stays one field of a text log.
-func underscored(get func(*record) string) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
+func underscoredOperator(get func(*record) string) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		s := get(r)
 		if s == "" {
-			return dst, absent
+			return dst, kindAbsent
 		}
 		start := len(dst)
 		dst = append(dst, s...)
@@ -161,12 +161,12 @@ func underscored(get func(*record) string) operator {
 				dst[start+i] = '_'
 			}
 		}
-		return dst, text
+		return dst, kindString
 	}
 }
 
-func number(get func(*record) uint64) operator {
-	return func(dst []byte, r *record) ([]byte, kind) { return appendUint(dst, get(r)), literal }
+func numberOperator(get func(*record) uint64) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) { return appendUint(dst, get(r)), kindRawJSON }
 }
 
 // appendUint is [strconv.AppendUint], quicker for what most counts and codes are: three digits at most.
@@ -183,141 +183,143 @@ func appendUint(dst []byte, v uint64) []byte {
 }
 
 // fields are the commands without an argument whose value is a text in the record; empty is absent.
-var fields = map[string]value{
-	"PROTOCOL":                       func(r *record) (string, bool) { return present(string(r.Protocol)) },
-	"UPSTREAM_PROTOCOL":              func(r *record) (string, bool) { return present(string(r.UpstreamProtocol)) },
-	"TRACE_ID":                       func(r *record) (string, bool) { return present(r.TraceID) },
-	"ROUTE_NAME":                     func(r *record) (string, bool) { return present(r.RouteName) },
-	"SPAN_ID":                        func(r *record) (string, bool) { return present(r.SpanID) },
-	"LISTENER_NAME":                  func(r *record) (string, bool) { return present(r.Listener) },
-	"FILTER_CHAIN_NAME":              func(r *record) (string, bool) { return present(r.FilterChain) },
-	"CONNECTION_TERMINATION_DETAILS": func(r *record) (string, bool) { return present(r.ConnectionTerminationDetails) },
-	"UPSTREAM_HOST":                  func(r *record) (string, bool) { return present(r.UpstreamHost) },
-	"UPSTREAM_HOST_NAME":             func(r *record) (string, bool) { return present(r.UpstreamHost) },
-	"UPSTREAM_CLUSTER_RAW":           func(r *record) (string, bool) { return present(r.UpstreamCluster) },
-	"UPSTREAM_CLUSTER":               func(r *record) (string, bool) { return present(orElse(r.UpstreamClusterAlt, r.UpstreamCluster)) },
-	"UPSTREAM_LOCAL_ADDRESS":         func(r *record) (string, bool) { return present(r.UpstreamLocal()) },
-	"UPSTREAM_REMOTE_ADDRESS":        func(r *record) (string, bool) { return present(r.UpstreamRemote()) },
-	"DOWNSTREAM_LOCAL_URI_SAN":       func(r *record) (string, bool) { return present(r.LocalPrincipal) },
+var recordFieldCommands = map[string]stringGetter{
+	"PROTOCOL":                       func(r *record) (string, bool) { return nonEmpty(string(r.Protocol)) },
+	"UPSTREAM_PROTOCOL":              func(r *record) (string, bool) { return nonEmpty(string(r.UpstreamProtocol)) },
+	"TRACE_ID":                       func(r *record) (string, bool) { return nonEmpty(r.TraceID) },
+	"ROUTE_NAME":                     func(r *record) (string, bool) { return nonEmpty(r.RouteName) },
+	"SPAN_ID":                        func(r *record) (string, bool) { return nonEmpty(r.SpanID) },
+	"LISTENER_NAME":                  func(r *record) (string, bool) { return nonEmpty(r.Listener) },
+	"FILTER_CHAIN_NAME":              func(r *record) (string, bool) { return nonEmpty(r.FilterChain) },
+	"CONNECTION_TERMINATION_DETAILS": func(r *record) (string, bool) { return nonEmpty(r.ConnectionTerminationDetails) },
+	"UPSTREAM_HOST":                  func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
+	"UPSTREAM_HOST_NAME":             func(r *record) (string, bool) { return nonEmpty(r.UpstreamHost) },
+	"UPSTREAM_CLUSTER_RAW":           func(r *record) (string, bool) { return nonEmpty(r.UpstreamCluster) },
+	"UPSTREAM_CLUSTER": func(r *record) (string, bool) {
+		return nonEmpty(firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
+	},
+	"UPSTREAM_LOCAL_ADDRESS":   func(r *record) (string, bool) { return nonEmpty(r.UpstreamLocal()) },
+	"UPSTREAM_REMOTE_ADDRESS":  func(r *record) (string, bool) { return nonEmpty(r.UpstreamRemote()) },
+	"DOWNSTREAM_LOCAL_URI_SAN": func(r *record) (string, bool) { return nonEmpty(r.LocalPrincipal) },
 }
 
-func present(s string) (string, bool) { return s, s != "" }
+func nonEmpty(s string) (string, bool) { return s, s != "" }
 
 // plainOperators are the other commands without an argument.
-var plainOperators = map[string]operator{
-	"RESPONSE_CODE":                           number(func(r *record) uint64 { return uint64(r.ResponseCode) }),
-	"BYTES_RECEIVED":                          number(func(r *record) uint64 { return r.BytesReceived }),
-	"BYTES_SENT":                              number(func(r *record) uint64 { return r.BytesSent }),
-	"DURATION":                                millis(func(r *record) telemetry.Millis { return r.Duration }),
-	"REQUEST_DURATION":                        since(func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastRx }),
-	"REQUEST_TX_DURATION":                     since(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamLastTx }),
-	"RESPONSE_DURATION":                       since(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamFirstRx }),
-	"RESPONSE_TX_DURATION":                    millis(func(r *record) telemetry.Millis { return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx) }),
-	"ROUNDTRIP_DURATION":                      nothing, // HTTP/3 only, in Envoy too
-	"BYTES_RETRANSMITTED":                     zero,    // likewise
-	"PACKETS_RETRANSMITTED":                   zero,
-	"DOWNSTREAM_CX_RTT":                       nothing, // likewise
-	"DOWNSTREAM_HANDSHAKE_DURATION":           nothing, // of TCP sessions on a TLS listener, which a waypoint has not
-	"UPSTREAM_CONNECTION_POOL_READY_DURATION": millis((*record).PoolReady),
-	"CONNECTION_ID":                           number(func(r *record) uint64 { return r.ConnectionID }),
-	"STREAM_ID":                               streamID,
-	"UNIQUE_ID":                               uniqueID,
-	"ACCESS_LOG_TYPE":                         logType,
-	"CUSTOM_FLAGS":                            empty, // no filter sets any
-	"ROUTE_RESOLUTION_COUNT":                  number(func(r *record) uint64 { return uint64(r.Routings) }),
-	"UPSTREAM_CONNECTION_ID":                  linkID,
-	"UPSTREAM_CONNECTION_IDS_ATTEMPTED":       linkIDs,
-	"LOCAL_REPLY_BODY":                        localReply,
-	"VIRTUAL_CLUSTER_NAME":                    nothing, // istiod makes none
+var noArgOperators = map[string]operator{
+	"RESPONSE_CODE":                           numberOperator(func(r *record) uint64 { return uint64(r.ResponseCode) }),
+	"BYTES_RECEIVED":                          numberOperator(func(r *record) uint64 { return r.BytesReceived }),
+	"BYTES_SENT":                              numberOperator(func(r *record) uint64 { return r.BytesSent }),
+	"DURATION":                                millisOperator(func(r *record) telemetry.Millis { return r.Duration }),
+	"REQUEST_DURATION":                        sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.DownstreamLastRx }),
+	"REQUEST_TX_DURATION":                     sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamLastTx }),
+	"RESPONSE_DURATION":                       sinceStartOperator(func(t *telemetry.Timing) telemetry.Moment { return t.UpstreamFirstRx }),
+	"RESPONSE_TX_DURATION":                    millisOperator(func(r *record) telemetry.Millis { return r.Timing.DownstreamLastTx.After(r.Timing.UpstreamFirstRx) }),
+	"ROUNDTRIP_DURATION":                      appendAbsent, // HTTP/3 only, in Envoy too
+	"BYTES_RETRANSMITTED":                     appendZero,   // likewise
+	"PACKETS_RETRANSMITTED":                   appendZero,
+	"DOWNSTREAM_CX_RTT":                       appendAbsent, // likewise
+	"DOWNSTREAM_HANDSHAKE_DURATION":           appendAbsent, // of TCP sessions on a TLS listener, which a waypoint has not
+	"UPSTREAM_CONNECTION_POOL_READY_DURATION": millisOperator((*record).PoolReady),
+	"CONNECTION_ID":                           numberOperator(func(r *record) uint64 { return r.ConnectionID }),
+	"STREAM_ID":                               streamIDOperator,
+	"UNIQUE_ID":                               appendUniqueID,
+	"ACCESS_LOG_TYPE":                         appendAccessLogType,
+	"CUSTOM_FLAGS":                            appendEmpty, // no filter sets any
+	"ROUTE_RESOLUTION_COUNT":                  numberOperator(func(r *record) uint64 { return uint64(r.Routings) }),
+	"UPSTREAM_CONNECTION_ID":                  appendUpstreamConnID,
+	"UPSTREAM_CONNECTION_IDS_ATTEMPTED":       appendUpstreamConnIDs,
+	"LOCAL_REPLY_BODY":                        appendLocalReplyBody,
+	"VIRTUAL_CLUSTER_NAME":                    appendAbsent, // istiod makes none
 
-	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscored(func(r *record) string { return r.UpstreamTransportFailureReason }),
-	"RESPONSE_FLAGS":                    func(dst []byte, r *record) ([]byte, kind) { return r.Flags.Append(dst), text },
-	"RESPONSE_FLAGS_LONG":               func(dst []byte, r *record) ([]byte, kind) { return r.Flags.AppendLong(dst), text },
+	"UPSTREAM_TRANSPORT_FAILURE_REASON": underscoredOperator(func(r *record) string { return r.UpstreamTransportFailureReason }),
+	"RESPONSE_FLAGS":                    func(dst []byte, r *record) ([]byte, valueKind) { return r.Flags.Append(dst), kindString },
+	"RESPONSE_FLAGS_LONG":               func(dst []byte, r *record) ([]byte, valueKind) { return r.Flags.AppendLong(dst), kindString },
 
-	"UPSTREAM_WIRE_BYTES_RECEIVED":   number(func(r *record) uint64 { return r.UpstreamWireBytesReceived }),
-	"UPSTREAM_WIRE_BYTES_SENT":       number(func(r *record) uint64 { return r.UpstreamWireBytesSent }),
-	"DOWNSTREAM_WIRE_BYTES_RECEIVED": number(func(r *record) uint64 { return r.WireBytesReceived }),
-	"DOWNSTREAM_WIRE_BYTES_SENT":     number(func(r *record) uint64 { return r.WireBytesSent }),
-	"UPSTREAM_REQUEST_ATTEMPT_COUNT": number(func(r *record) uint64 { return uint64(r.Attempts) }),
+	"UPSTREAM_WIRE_BYTES_RECEIVED":   numberOperator(func(r *record) uint64 { return r.UpstreamWireBytesReceived }),
+	"UPSTREAM_WIRE_BYTES_SENT":       numberOperator(func(r *record) uint64 { return r.UpstreamWireBytesSent }),
+	"DOWNSTREAM_WIRE_BYTES_RECEIVED": numberOperator(func(r *record) uint64 { return r.WireBytesReceived }),
+	"DOWNSTREAM_WIRE_BYTES_SENT":     numberOperator(func(r *record) uint64 { return r.WireBytesSent }),
+	"UPSTREAM_REQUEST_ATTEMPT_COUNT": numberOperator(func(r *record) uint64 { return uint64(r.Attempts) }),
 
-	"REQUEST_HEADERS_BYTES":                         number(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.RequestHeaders)) }),
-	"RESPONSE_HEADERS_BYTES":                        number(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseHeaders)) }),
-	"RESPONSE_TRAILERS_BYTES":                       number(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseTrailers)) }),
-	"DOWNSTREAM_HEADER_BYTES_RECEIVED":              number(headerBytesReceived),
-	"DOWNSTREAM_HEADER_BYTES_SENT":                  number(headerBytesSent),
-	"DOWNSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED": number(headerBytesReceived),
-	"DOWNSTREAM_DECOMPRESSED_HEADER_BYTES_SENT":     number(headerBytesSent),
-	"UPSTREAM_HEADER_BYTES_RECEIVED":                number(upstreamHeaderBytesReceived),
-	"UPSTREAM_HEADER_BYTES_SENT":                    number(upstreamHeaderBytesSent),
-	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED":   number(upstreamHeaderBytesReceived),
-	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_SENT":       number(upstreamHeaderBytesSent),
+	"REQUEST_HEADERS_BYTES":                         numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.RequestHeaders)) }),
+	"RESPONSE_HEADERS_BYTES":                        numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseHeaders)) }),
+	"RESPONSE_TRAILERS_BYTES":                       numberOperator(func(r *record) uint64 { return uint64(telemetry.HeaderSize(r.ResponseTrailers)) }),
+	"DOWNSTREAM_HEADER_BYTES_RECEIVED":              numberOperator(headerBytesReceived),
+	"DOWNSTREAM_HEADER_BYTES_SENT":                  numberOperator(headerBytesSent),
+	"DOWNSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED": numberOperator(headerBytesReceived),
+	"DOWNSTREAM_DECOMPRESSED_HEADER_BYTES_SENT":     numberOperator(headerBytesSent),
+	"UPSTREAM_HEADER_BYTES_RECEIVED":                numberOperator(upstreamHeaderBytesReceived),
+	"UPSTREAM_HEADER_BYTES_SENT":                    numberOperator(upstreamHeaderBytesSent),
+	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_RECEIVED":   numberOperator(upstreamHeaderBytesReceived),
+	"UPSTREAM_DECOMPRESSED_HEADER_BYTES_SENT":       numberOperator(upstreamHeaderBytesSent),
 
-	"DOWNSTREAM_DETECTED_CLOSE_TYPE": closeType(func(r *record) bool { return r.Protocol != "" }),
-	"UPSTREAM_DETECTED_CLOSE_TYPE":   closeType(func(r *record) bool { return r.UpstreamHost != "" }),
+	"DOWNSTREAM_DETECTED_CLOSE_TYPE": closeTypeOperator(func(r *record) bool { return r.Protocol != "" }),
+	"UPSTREAM_DETECTED_CLOSE_TYPE":   closeTypeOperator(func(r *record) bool { return r.UpstreamHost != "" }),
 
-	"UPSTREAM_HOST_NAME_WITHOUT_PORT":            hostWithoutPort,
-	"UPSTREAM_HOSTS_ATTEMPTED":                   attempted(asIs),
-	"UPSTREAM_HOSTS_ATTEMPTED_WITHOUT_PORT":      attempted(ipWithoutPort),
-	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attempted(asIs),
-	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attempted(stripPort),
-	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        endpointID,
+	"UPSTREAM_HOST_NAME_WITHOUT_PORT":            appendHostWithoutPort,
+	"UPSTREAM_HOSTS_ATTEMPTED":                   attemptedHostsOperator(keepPort),
+	"UPSTREAM_HOSTS_ATTEMPTED_WITHOUT_PORT":      attemptedHostsOperator(stripIPPort),
+	"UPSTREAM_HOST_NAMES_ATTEMPTED":              attemptedHostsOperator(keepPort),
+	"UPSTREAM_HOST_NAMES_ATTEMPTED_WITHOUT_PORT": attemptedHostsOperator(stripPort),
+	"UPSTREAM_REMOTE_ADDRESS_ENDPOINT_ID":        appendEndpointID,
 
-	"DOWNSTREAM_LOCAL_ADDRESS":  address(withPort, downstreamLocal),
-	"DOWNSTREAM_LOCAL_PORT":     address(onlyPort, downstreamLocal),
-	"DOWNSTREAM_REMOTE_ADDRESS": address(withPort, downstreamRemote),
-	"DOWNSTREAM_REMOTE_PORT":    address(onlyPort, downstreamRemote),
+	"DOWNSTREAM_LOCAL_ADDRESS":  addressOperator(withPort, downstreamLocal),
+	"DOWNSTREAM_LOCAL_PORT":     addressOperator(onlyPort, downstreamLocal),
+	"DOWNSTREAM_REMOTE_ADDRESS": addressOperator(withPort, downstreamRemote),
+	"DOWNSTREAM_REMOTE_PORT":    addressOperator(onlyPort, downstreamRemote),
 	// Inside a tunnel Envoy prints envoy://internal_client_address/ and envoy://main_internal/ here, which tells nobody anything.
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS":            address(withPort, directRemote),
-	"DOWNSTREAM_DIRECT_REMOTE_PORT":               address(onlyPort, directRemote),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":             address(withPort, downstreamLocal),
-	"DOWNSTREAM_DIRECT_LOCAL_PORT":                address(onlyPort, downstreamLocal),
-	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        empty, // of IP addresses, which these always are
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_ENDPOINT_ID": empty,
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS":            addressOperator(withPort, directRemote),
+	"DOWNSTREAM_DIRECT_REMOTE_PORT":               addressOperator(onlyPort, directRemote),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS":             addressOperator(withPort, downstreamLocal),
+	"DOWNSTREAM_DIRECT_LOCAL_PORT":                addressOperator(onlyPort, downstreamLocal),
+	"DOWNSTREAM_LOCAL_ADDRESS_ENDPOINT_ID":        appendEmpty, // of IP addresses, which these always are
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_ENDPOINT_ID": appendEmpty,
 
 	// Inside a tunnel there is no TLS of its own: Envoy prints "-" for all of these. The identities are those of the HBONE
 	// connection, which is what whoever asks for them wants to see.
-	"DOWNSTREAM_PEER_URI_SAN": peerURISAN(),
+	"DOWNSTREAM_PEER_URI_SAN": peerURISANOperator(),
 
-	"DOWNSTREAM_TLS_VERSION":                 handshake((*telemetry.TLS).Version),
-	"DOWNSTREAM_TLS_CIPHER":                  handshake(cipher),
-	"DOWNSTREAM_TLS_GROUP":                   handshake(group),
-	"DOWNSTREAM_TLS_SESSION_ID":              nothing, // TLS 1.3 has none
-	"DOWNSTREAM_PEER_SUBJECT":                ofPeer(subject),
-	"DOWNSTREAM_PEER_ISSUER":                 ofPeer(issuer),
-	"DOWNSTREAM_PEER_SERIAL":                 ofPeer(serial),
-	"DOWNSTREAM_PEER_DNS_SAN":                ofPeer(dns),
-	"DOWNSTREAM_PEER_IP_SAN":                 ofPeer(ips),
-	"DOWNSTREAM_PEER_EMAIL_SAN":              ofPeer(emails),
-	"DOWNSTREAM_PEER_CERT":                   ofPeer(telemetry.PEMText),
-	"DOWNSTREAM_PEER_FINGERPRINT_256":        ofPeer(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_FINGERPRINT_1":          ofPeer(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": ofChain(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   ofChain(telemetry.SHA1Text),
-	"DOWNSTREAM_PEER_CHAIN_SERIALS":          ofChain(serial),
-	"DOWNSTREAM_PEER_ISSUER_FINGERPRINT_256": ofIssuer(telemetry.SHA256Text),
-	"DOWNSTREAM_PEER_ISSUER_SERIAL":          ofIssuer(serial),
+	"DOWNSTREAM_TLS_VERSION":                 downstreamTLSOperator((*telemetry.TLS).Version),
+	"DOWNSTREAM_TLS_CIPHER":                  downstreamTLSOperator(tlsCipherName),
+	"DOWNSTREAM_TLS_GROUP":                   downstreamTLSOperator(tlsGroupName),
+	"DOWNSTREAM_TLS_SESSION_ID":              appendAbsent, // TLS 1.3 has none
+	"DOWNSTREAM_PEER_SUBJECT":                peerCertOperator(certSubject),
+	"DOWNSTREAM_PEER_ISSUER":                 peerCertOperator(certIssuer),
+	"DOWNSTREAM_PEER_SERIAL":                 peerCertOperator(certSerial),
+	"DOWNSTREAM_PEER_DNS_SAN":                peerCertOperator(certDNSSANs),
+	"DOWNSTREAM_PEER_IP_SAN":                 peerCertOperator(certIPSANs),
+	"DOWNSTREAM_PEER_EMAIL_SAN":              peerCertOperator(certEmailSANs),
+	"DOWNSTREAM_PEER_CERT":                   peerCertOperator(telemetry.PEMText),
+	"DOWNSTREAM_PEER_FINGERPRINT_256":        peerCertOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_FINGERPRINT_1":          peerCertOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_256": peerChainOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_CHAIN_FINGERPRINTS_1":   peerChainOperator(telemetry.SHA1Text),
+	"DOWNSTREAM_PEER_CHAIN_SERIALS":          peerChainOperator(certSerial),
+	"DOWNSTREAM_PEER_ISSUER_FINGERPRINT_256": issuerCertOperator(telemetry.SHA256Text),
+	"DOWNSTREAM_PEER_ISSUER_SERIAL":          issuerCertOperator(certSerial),
 
-	"UPSTREAM_SERVER_NAME":    upstreamTLS(func(t *telemetry.TLS) string { return t.State.ServerName }),
-	"UPSTREAM_TLS_VERSION":    upstreamTLS((*telemetry.TLS).Version),
-	"UPSTREAM_TLS_CIPHER":     upstreamTLS(cipher),
-	"UPSTREAM_TLS_GROUP":      upstreamTLS(group),
-	"UPSTREAM_TLS_SESSION_ID": nothing, // TLS 1.3 has none
-	"UPSTREAM_PEER_SUBJECT":   ofUpstreamPeer(subject),
-	"UPSTREAM_PEER_ISSUER":    ofUpstreamPeer(issuer),
-	"UPSTREAM_PEER_CERT":      ofUpstreamPeer(telemetry.PEMText),
-	"UPSTREAM_PEER_URI_SAN":   ofUpstreamPeer(func(c *x509.Certificate) string { return joined(c.URIs, (*url.URL).String) }),
-	"UPSTREAM_PEER_DNS_SAN":   ofUpstreamPeer(dns),
-	"UPSTREAM_PEER_IP_SAN":    ofUpstreamPeer(ips),
+	"UPSTREAM_SERVER_NAME":    upstreamTLSOperator(func(t *telemetry.TLS) string { return t.State.ServerName }),
+	"UPSTREAM_TLS_VERSION":    upstreamTLSOperator((*telemetry.TLS).Version),
+	"UPSTREAM_TLS_CIPHER":     upstreamTLSOperator(tlsCipherName),
+	"UPSTREAM_TLS_GROUP":      upstreamTLSOperator(tlsGroupName),
+	"UPSTREAM_TLS_SESSION_ID": appendAbsent, // TLS 1.3 has none
+	"UPSTREAM_PEER_SUBJECT":   upstreamCertOperator(certSubject),
+	"UPSTREAM_PEER_ISSUER":    upstreamCertOperator(certIssuer),
+	"UPSTREAM_PEER_CERT":      upstreamCertOperator(telemetry.PEMText),
+	"UPSTREAM_PEER_URI_SAN":   upstreamCertOperator(func(c *x509.Certificate) string { return joinWithCommas(c.URIs, (*url.URL).String) }),
+	"UPSTREAM_PEER_DNS_SAN":   upstreamCertOperator(certDNSSANs),
+	"UPSTREAM_PEER_IP_SAN":    upstreamCertOperator(certIPSANs),
 }
 
 // closeType is how a connection ended. Of a request it is "Normal", since its line is written while the connections go on, and so is that
 // of a session to its endpoint, which the proxy ends. How a session's client ended is not known.
-func closeType(there func(*record) bool) operator {
-	return func(dst []byte, r *record) ([]byte, kind) {
-		if !there(r) {
-			return dst, absent
+func closeTypeOperator(hasValue func(*record) bool) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		if !hasValue(r) {
+			return dst, kindAbsent
 		}
-		return append(dst, "Normal"...), text
+		return append(dst, "Normal"...), kindString
 	}
 }
 
@@ -327,58 +329,58 @@ func upstreamHeaderBytesReceived(r *record) uint64 { return r.UpstreamHeaderByte
 func upstreamHeaderBytesSent(r *record) uint64     { return r.UpstreamHeaderBytesSent }
 
 // argumentOperators are the commands that need an argument, or may have one.
-var argumentOperators = map[string]func(part, Options) (operator, error){
-	"PATH":                  pathOperator,
-	"RESPONSE_CODE_DETAILS": detailsOperator,
-	"GRPC_STATUS":           grpcStatusOperator,
-	"GRPC_STATUS_NUMBER": func(p part, o Options) (operator, error) {
+var operatorBuilders = map[string]func(token, Options) (operator, error){
+	"PATH":                  compilePath,
+	"RESPONSE_CODE_DETAILS": compileResponseCodeDetails,
+	"GRPC_STATUS":           compileGRPCStatus,
+	"GRPC_STATUS_NUMBER": func(p token, o Options) (operator, error) {
 		p.arg, p.hasArg = "NUMBER", true
-		return grpcStatusOperator(p, o)
+		return compileGRPCStatus(p, o)
 	},
-	"XFCC_VALUE":                                    clientCert,
-	"START_TIME":                                    timeOperator(false, started),
-	"START_TIME_LOCAL":                              timeOperator(true, started),
-	"EMIT_TIME":                                     timeOperator(false, now),
-	"EMIT_TIME_LOCAL":                               timeOperator(true, now),
-	"COMMON_DURATION":                               commonDuration,
-	"QUERY_PARAMS":                                  queryParams,
-	"REQUESTED_SERVER_NAME":                         serverName,
-	"DOWNSTREAM_PEER_CERT_V_START":                  validity(downstreamTLS, notBefore),
-	"DOWNSTREAM_PEER_CERT_V_END":                    validity(downstreamTLS, notAfter),
-	"UPSTREAM_PEER_CERT_V_START":                    validity(linkTLS, notBefore),
-	"UPSTREAM_PEER_CERT_V_END":                      validity(linkTLS, notAfter),
-	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":           masked(upstreamLocal, upstreamLocalInternal),
-	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":          masked(upstreamRemote, upstreamInternal),
-	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":         masked(downstreamLocal, noInternal),
-	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT":  masked(downstreamLocal, noInternal),
-	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":        masked(downstreamRemote, noInternal),
-	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": masked(directRemote, noInternal),
-	"HOSTNAME": func(p part, o Options) (operator, error) {
+	"XFCC_VALUE":                                    compileXFCCValue,
+	"START_TIME":                                    timeOperatorBuilder(false, startTime),
+	"START_TIME_LOCAL":                              timeOperatorBuilder(true, startTime),
+	"EMIT_TIME":                                     timeOperatorBuilder(false, emitTime),
+	"EMIT_TIME_LOCAL":                               timeOperatorBuilder(true, emitTime),
+	"COMMON_DURATION":                               compileCommonDuration,
+	"QUERY_PARAMS":                                  compileQueryParams,
+	"REQUESTED_SERVER_NAME":                         compileRequestedServerName,
+	"DOWNSTREAM_PEER_CERT_V_START":                  certValidityBuilder(downstreamConnTLS, certNotBefore),
+	"DOWNSTREAM_PEER_CERT_V_END":                    certValidityBuilder(downstreamConnTLS, certNotAfter),
+	"UPSTREAM_PEER_CERT_V_START":                    certValidityBuilder(upstreamConnTLS, certNotBefore),
+	"UPSTREAM_PEER_CERT_V_END":                      certValidityBuilder(upstreamConnTLS, certNotAfter),
+	"UPSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":           maskedAddressBuilder(upstreamLocal, upstreamLocalInternal),
+	"UPSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":          maskedAddressBuilder(upstreamRemote, upstreamRemoteInternal),
+	"DOWNSTREAM_LOCAL_ADDRESS_WITHOUT_PORT":         maskedAddressBuilder(downstreamLocal, noInternalAddress),
+	"DOWNSTREAM_DIRECT_LOCAL_ADDRESS_WITHOUT_PORT":  maskedAddressBuilder(downstreamLocal, noInternalAddress),
+	"DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":        maskedAddressBuilder(downstreamRemote, noInternalAddress),
+	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": maskedAddressBuilder(directRemote, noInternalAddress),
+	"HOSTNAME": func(p token, o Options) (operator, error) {
 		if p.hasArg {
 			return nil, errors.New("does not accept an argument")
 		}
-		return str(func(*record) string { return o.Hostname }), nil
+		return stringOperator(func(*record) string { return o.Hostname }), nil
 	},
-	"DYNAMIC_METADATA": func(p part, o Options) (operator, error) {
-		return metadataOperator(telemetry.MetadataRequest, p.arg, o)
+	"DYNAMIC_METADATA": func(p token, o Options) (operator, error) {
+		return compileMetadataPath(telemetry.MetadataRequest, p.arg, o)
 	},
-	"CLUSTER_METADATA": func(p part, o Options) (operator, error) {
-		return metadataOperator(telemetry.MetadataCluster, p.arg, o)
+	"CLUSTER_METADATA": func(p token, o Options) (operator, error) {
+		return compileMetadataPath(telemetry.MetadataCluster, p.arg, o)
 	},
-	"UPSTREAM_METADATA": func(p part, o Options) (operator, error) {
-		return metadataOperator(telemetry.MetadataUpstreamHost, p.arg, o)
+	"UPSTREAM_METADATA": func(p token, o Options) (operator, error) {
+		return compileMetadataPath(telemetry.MetadataUpstreamHost, p.arg, o)
 	},
-	"METADATA": anyMetadataOperator,
-	"CEL":      func(p part, o Options) (operator, error) { return celOperator(p, o, false) },
+	"METADATA": compileMetadata,
+	"CEL":      func(p token, o Options) (operator, error) { return compileCEL(p, o, false) },
 	// Of connections to endpoints; Envoy has it in the router's own log alone.
-	"UPSTREAM_FILTER_STATE": func(p part, o Options) (operator, error) {
-		_, err := filterStateOperator(p, o)
-		return nothing, err
+	"UPSTREAM_FILTER_STATE": func(p token, o Options) (operator, error) {
+		_, err := compileFilterState(p, o)
+		return appendAbsent, err
 	},
 }
 
 // envoyOnly are the operators of Envoy 1.40 that are not built here.
-var envoyOnly = func() map[string]bool {
+var unsupportedCommands = func() map[string]bool {
 	m := map[string]bool{}
 	for _, name := range strings.Fields(`
 		ROUTE_RESOLUTION_TIME_US FILE_CONTENT SECRET TLS_JA3_FINGERPRINT TLS_JA4_FINGERPRINT
@@ -391,48 +393,48 @@ var envoyOnly = func() map[string]bool {
 	return m
 }()
 
-func environment(p part, o Options) (built, error) {
+func compileEnvironment(p token, o Options) (compiledCommand, error) {
 	if p.arg == "" {
-		return built{}, errors.New("requires a variable name: ENVIRONMENT(NAME)")
+		return compiledCommand{}, errors.New("requires a variable name: ENVIRONMENT(NAME)")
 	}
-	op := constant("-") // Envoy's value of a variable that is not set, in JSON and with omit_empty_values, too
+	op := constantOperator("-") // Envoy's value of a variable that is not set, in JSON and with omit_empty_values, too
 	if o.Env != nil {
 		if v, ok := o.Env(p.arg); ok {
-			op = limit(constant(v), p.max, false) // constant for the life of the process, so it is read once
+			op = truncateOperator(constantOperator(v), p.maxLen, false) // constant for the life of the process, so it is read once
 		}
 	}
-	return built{text: op, json: op}, nil
+	return compiledCommand{textOp: op, jsonOp: op}, nil
 }
 
-func linkID(dst []byte, r *record) ([]byte, kind) {
+func appendUpstreamConnID(dst []byte, r *record) ([]byte, valueKind) {
 	if r.Link == nil {
-		return append(dst, '0'), literal
+		return append(dst, '0'), kindRawJSON
 	}
-	return strconv.AppendUint(dst, r.Link.ID, 10), literal
+	return strconv.AppendUint(dst, r.Link.ID, 10), kindRawJSON
 }
 
-func linkIDs(dst []byte, r *record) ([]byte, kind) {
+func appendUpstreamConnIDs(dst []byte, r *record) ([]byte, valueKind) {
 	dst = append(dst, r.EarlierLinks...)
 	if r.Link != nil {
-		return strconv.AppendUint(dst, r.Link.ID, 10), text
+		return strconv.AppendUint(dst, r.Link.ID, 10), kindString
 	}
 	if r.EarlierLinks == "" {
-		return dst, absent
+		return dst, kindAbsent
 	}
-	return dst[:len(dst)-1], text
+	return dst[:len(dst)-1], kindString
 }
 
-func orElse(a, b string) string {
+func firstNonEmpty(a, b string) string {
 	if a != "" {
 		return a
 	}
 	return b
 }
 
-func pathOperator(p part, _ Options) (operator, error) {
+func compilePath(p token, _ Options) (operator, error) {
 	query, source, _ := strings.Cut(p.arg, ":")
 	source, _, _ = strings.Cut(source, ":") // Envoy passes over the rest
-	query, source = orElse(query, "WQ"), orElse(source, "ORIG_OR_PATH")
+	query, source = firstNonEmpty(query, "WQ"), firstNonEmpty(source, "ORIG_OR_PATH")
 	if query != "WQ" && query != "NQ" {
 		return nil, fmt.Errorf("invalid argument %q: expected WQ or NQ", query)
 	}
@@ -447,32 +449,32 @@ func pathOperator(p part, _ Options) (operator, error) {
 	default:
 		return nil, fmt.Errorf("invalid argument %q: expected ORIG, PATH or ORIG_OR_PATH", source)
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		v, ok := r.RequestHeader(name)
 		if !ok && alt != "" {
 			v, ok = r.RequestHeader(alt)
 		}
 		if !ok {
-			return dst, absent
+			return dst, kindAbsent
 		}
 		if query == "NQ" {
 			v, _, _ = strings.Cut(v, "?")
 		}
-		return append(dst, v...), text
+		return append(dst, v...), kindString
 	}, nil
 }
 
 // detailsOperator is %RESPONSE_CODE_DETAILS(ALLOW_WHITESPACES)%; any other argument has no effect, as in Envoy.
-func detailsOperator(p part, _ Options) (operator, error) {
+func compileResponseCodeDetails(p token, _ Options) (operator, error) {
 	get := func(r *record) string { return r.ResponseCodeDetails }
 	if p.arg == "ALLOW_WHITESPACES" {
-		return str(get), nil
+		return stringOperator(get), nil
 	}
-	return underscored(get), nil
+	return underscoredOperator(get), nil
 }
 
 // grpcNames are the status names in the three forms that GRPC_STATUS can print.
-var grpcNames = [...]struct{ camel, snake string }{
+var grpcStatusNames = [...]struct{ camel, snake string }{
 	{"OK", "OK"}, {"Canceled", "CANCELLED"}, {"Unknown", "UNKNOWN"}, {"InvalidArgument", "INVALID_ARGUMENT"},
 	{"DeadlineExceeded", "DEADLINE_EXCEEDED"}, {"NotFound", "NOT_FOUND"}, {"AlreadyExists", "ALREADY_EXISTS"},
 	{"PermissionDenied", "PERMISSION_DENIED"}, {"ResourceExhausted", "RESOURCE_EXHAUSTED"},
@@ -481,7 +483,7 @@ var grpcNames = [...]struct{ camel, snake string }{
 	{"DataLoss", "DATA_LOSS"}, {"Unauthenticated", "UNAUTHENTICATED"},
 }
 
-func grpcStatusOperator(p part, _ Options) (operator, error) {
+func compileGRPCStatus(p token, _ Options) (operator, error) {
 	form := p.arg
 	switch form {
 	case "":
@@ -490,18 +492,18 @@ func grpcStatusOperator(p part, _ Options) (operator, error) {
 	default:
 		return nil, fmt.Errorf("invalid argument %q: expected CAMEL_STRING, SNAKE_STRING or NUMBER", form)
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		code, ok := r.GRPCCode()
 		switch {
 		case !ok || !r.GRPC:
-			return dst, absent
+			return dst, kindAbsent
 		case form == "NUMBER":
-			return strconv.AppendInt(dst, int64(code), 10), literal
-		case code < 0 || code >= len(grpcNames):
-			return strconv.AppendInt(dst, int64(code), 10), text // no name; Envoy prints the number
+			return strconv.AppendInt(dst, int64(code), 10), kindRawJSON
+		case code < 0 || code >= len(grpcStatusNames):
+			return strconv.AppendInt(dst, int64(code), 10), kindString // no name; Envoy prints the number
 		case form == "SNAKE_STRING":
-			return append(dst, grpcNames[code].snake...), text
+			return append(dst, grpcStatusNames[code].snake...), kindString
 		}
-		return append(dst, grpcNames[code].camel...), text
+		return append(dst, grpcStatusNames[code].camel...), kindString
 	}, nil
 }

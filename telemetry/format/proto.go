@@ -24,13 +24,13 @@ func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
 	switch s.GetFormat().(type) {
 	case *corev3.SubstitutionFormatString_TextFormat:
-		return line(Compile(s.GetTextFormat(), o))
+		return formatAsLine(Compile(s.GetTextFormat(), o))
 	case *corev3.SubstitutionFormatString_TextFormatSource:
-		text, err := source(s.GetTextFormatSource(), o)
+		text, err := readDataSource(s.GetTextFormatSource(), o)
 		if err != nil {
 			return nil, fmt.Errorf("text_format_source: %w", err)
 		}
-		return line(Compile(text, o))
+		return formatAsLine(Compile(text, o))
 	case *corev3.SubstitutionFormatString_JsonFormat:
 		j, err := CompileJSON(s.GetJsonFormat(), o)
 		if err != nil {
@@ -42,7 +42,7 @@ func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 }
 
 // line keeps a nil *Format from becoming a Line that is not nil.
-func line(f *Format, err error) (Line, error) {
+func formatAsLine(f *Format, err error) (Line, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (j jsonLine) Append(dst []byte, r *telemetry.Record) []byte {
 	return append(j.JSON.Append(dst, r), '\n')
 }
 
-func source(d *corev3.DataSource, o Options) (string, error) {
+func readDataSource(d *corev3.DataSource, o Options) (string, error) {
 	switch d.GetSpecifier().(type) {
 	case *corev3.DataSource_InlineString:
 		return d.GetInlineString(), nil

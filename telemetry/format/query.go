@@ -8,7 +8,7 @@ import (
 )
 
 // queryOf is the query of the path, without its question mark.
-func queryOf(r *record) (query string, ok bool) {
+func rawQuery(r *record) (query string, ok bool) {
 	path, _ := r.RequestHeader(":path")
 	_, query, ok = strings.Cut(path, "?")
 	return query, ok
@@ -16,51 +16,51 @@ func queryOf(r *record) (query string, ok bool) {
 
 // queryParam is %QUERY_PARAM(name)%: the first value of that name, percent-decoded. In text control characters stay encoded: a client could
 // write lines of its own into the log, as it can into Envoy's.
-func queryParam(p part, _ Options) (built, error) {
+func compileQueryParam(p token, _ Options) (compiledCommand, error) {
 	if p.arg == "" {
-		return built{}, errors.New("the operator requires a query parameter name in parentheses")
+		return compiledCommand{}, errors.New("the operator requires a query parameter name in parentheses")
 	}
 	name := p.arg
-	value := func(controls bool) operator {
-		return limit(func(dst []byte, r *record) ([]byte, kind) {
-			query, ok := queryOf(r)
+	value := func(decodeControls bool) operator {
+		return truncateOperator(func(dst []byte, r *record) ([]byte, valueKind) {
+			query, ok := rawQuery(r)
 			if !ok {
-				return dst, absent
+				return dst, kindAbsent
 			}
 			for pair := range strings.SplitSeq(query, "&") {
 				key, value, _ := strings.Cut(pair, "=")
-				if decoded(key, true) == name {
-					return append(dst, decoded(value, controls)...), text
+				if percentDecode(key, true) == name {
+					return append(dst, percentDecode(value, decodeControls)...), kindString
 				}
 			}
-			return dst, absent
-		}, p.max, false)
+			return dst, kindAbsent
+		}, p.maxLen, false)
 	}
-	return built{text: value(false), json: value(true)}, nil
+	return compiledCommand{textOp: value(false), jsonOp: value(true)}, nil
 }
 
 // queryParams is %QUERY_PARAMS(ORIG)%, the query as it is, or %QUERY_PARAMS(DECODED)%.
-func queryParams(p part, _ Options) (operator, error) {
+func compileQueryParams(p token, _ Options) (operator, error) {
 	switch p.arg {
 	case "", "ORIG", "DECODED":
 	default:
 		return nil, fmt.Errorf("invalid argument %q: expected ORIG or DECODED", p.arg)
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
-		query, ok := queryOf(r)
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		query, ok := rawQuery(r)
 		switch {
 		case !ok:
-			return dst, absent
+			return dst, kindAbsent
 		case p.arg != "DECODED":
-			return append(dst, query...), text
+			return append(dst, query...), kindString
 		}
-		return appendReadable(dst, query), text
+		return appendSafelyDecoded(dst, query), kindString
 	}, nil
 }
 
 // appendReadable decodes the characters that cannot be mistaken for something else, as Envoy does: letters, digits and most signs. A
 // percent sign that two other characters follow is left out.
-func appendReadable(dst []byte, s string) []byte {
+func appendSafelyDecoded(dst []byte, s string) []byte {
 	for i := 0; i < len(s); i++ {
 		if s[i] != '%' || i+2 >= len(s) {
 			dst = append(dst, s[i])
@@ -80,14 +80,14 @@ func appendReadable(dst []byte, s string) []byte {
 }
 
 // decoded removes percent-encoding, that of control characters if they are wanted; a percent sign that begins none stays.
-func decoded(s string, controls bool) string {
+func percentDecode(s string, decodeControls bool) string {
 	if !strings.Contains(s, "%") {
 		return s
 	}
 	out := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
 		if s[i] == '%' && i+2 < len(s) {
-			if b, err := hex.DecodeString(s[i+1 : i+3]); err == nil && (controls || b[0] >= ' ' && b[0] != 0x7f) {
+			if b, err := hex.DecodeString(s[i+1 : i+3]); err == nil && (decodeControls || b[0] >= ' ' && b[0] != 0x7f) {
 				out = append(out, b[0])
 				i += 2
 				continue
@@ -100,26 +100,26 @@ func decoded(s string, controls bool) string {
 
 // sni is the name that a TLS client asked for. As in Envoy, one that can be no host's is marked, and characters that hosts do not have are replaced:
 // a client can't write into the log.
-func sni(r *record) string {
+func sanitizedSNI(r *record) string {
 	name := r.RequestedServerName
-	if strings.IndexFunc(name, noHostCharacter) < 0 {
+	if strings.IndexFunc(name, isInvalidHostChar) < 0 {
 		return name
 	}
 	b := []byte("invalid:" + name)
 	for i := len("invalid:"); i < len(b); i++ {
-		if noHostCharacter(rune(b[i])) {
+		if isInvalidHostChar(rune(b[i])) {
 			b[i] = '_'
 		}
 	}
 	return string(b)
 }
 
-func noHostCharacter(c rune) bool {
+func isInvalidHostChar(c rune) bool {
 	return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '-' && c != '.' && c != '_'
 }
 
 // serverName is %REQUESTED_SERVER_NAME(X:Y)%: the SNI, or the host that was asked for.
-func serverName(p part, _ Options) (operator, error) {
+func compileRequestedServerName(p token, _ Options) (operator, error) {
 	which, source, _ := strings.Cut(p.arg, ":")
 	var names []string
 	switch source {
@@ -142,11 +142,11 @@ func serverName(p part, _ Options) (operator, error) {
 	}
 	switch which {
 	case "", "SNI_ONLY":
-		return str(sni), nil
+		return stringOperator(sanitizedSNI), nil
 	case "SNI_FIRST":
-		return str(func(r *record) string { return orElse(sni(r), host(r)) }), nil
+		return stringOperator(func(r *record) string { return firstNonEmpty(sanitizedSNI(r), host(r)) }), nil
 	case "HOST_FIRST":
-		return str(func(r *record) string { return orElse(host(r), sni(r)) }), nil
+		return stringOperator(func(r *record) string { return firstNonEmpty(host(r), sanitizedSNI(r)) }), nil
 	}
 	return nil, fmt.Errorf("invalid argument %q: expected SNI_ONLY, SNI_FIRST or HOST_FIRST", p.arg)
 }

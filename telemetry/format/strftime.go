@@ -13,17 +13,17 @@ import (
 type timeStep func([]byte, time.Time) []byte
 
 // layout is a conversion that is one of Go's layouts.
-func layout(l string) timeStep {
+func layoutStep(l string) timeStep {
 	return func(dst []byte, t time.Time) []byte { return t.AppendFormat(dst, l) }
 }
 
 // count is a conversion that is a number of at least so many digits.
-func count(n int, get func(time.Time) int) timeStep {
-	return func(dst []byte, t time.Time) []byte { return digits(dst, get(t), n) }
+func zeroPaddedStep(n int, get func(time.Time) int) timeStep {
+	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, get(t), n) }
 }
 
 // blank is a number of two places, the first of which may be a blank.
-func blank(get func(time.Time) int) timeStep {
+func spacePaddedStep(get func(time.Time) int) timeStep {
 	return func(dst []byte, t time.Time) []byte {
 		v := get(t)
 		if v < 10 {
@@ -34,51 +34,51 @@ func blank(get func(time.Time) int) timeStep {
 }
 
 // conversions are those of the C library's strftime, in the C locale.
-var conversions = map[byte]timeStep{
-	'a': layout("Mon"), 'A': layout("Monday"), 'b': layout("Jan"), 'h': layout("Jan"), 'B': layout("January"),
-	'c': layout("Mon Jan _2 15:04:05 2006"), 'D': layout("01/02/06"), 'F': layout("2006-01-02"), 'T': layout("15:04:05"), 'R': layout("15:04"),
-	'r': layout("03:04:05 PM"), 'x': layout("01/02/06"), 'X': layout("15:04:05"),
-	'Y': layout("2006"), 'y': layout("06"), 'm': layout("01"), 'd': layout("02"), 'e': layout("_2"), 'j': layout("002"),
-	'H': layout("15"), 'I': layout("03"), 'M': layout("04"), 'S': layout("05"), 'p': layout("PM"), 'P': layout("pm"), 'Z': layout("MST"), 'z': layout("-0700"),
-	'C': count(2, func(t time.Time) int { return t.Year() / 100 }),
-	'G': count(1, isoYear), 'g': count(2, func(t time.Time) int { return isoYear(t) % 100 }),
-	'V': count(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
-	'k': blank(time.Time.Hour), 'l': blank(func(t time.Time) int { return (t.Hour()+11)%12 + 1 }),
-	'u': count(1, func(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }),
-	'w': count(1, func(t time.Time) int { return int(t.Weekday()) }),
-	'U': count(2, func(t time.Time) int { return (t.YearDay() + 6 - int(t.Weekday())) / 7 }),
-	'W': count(2, func(t time.Time) int { return (t.YearDay() + 6 - (int(t.Weekday())+6)%7) / 7 }),
+var strftimeConversions = map[byte]timeStep{
+	'a': layoutStep("Mon"), 'A': layoutStep("Monday"), 'b': layoutStep("Jan"), 'h': layoutStep("Jan"), 'B': layoutStep("January"),
+	'c': layoutStep("Mon Jan _2 15:04:05 2006"), 'D': layoutStep("01/02/06"), 'F': layoutStep("2006-01-02"), 'T': layoutStep("15:04:05"), 'R': layoutStep("15:04"),
+	'r': layoutStep("03:04:05 PM"), 'x': layoutStep("01/02/06"), 'X': layoutStep("15:04:05"),
+	'Y': layoutStep("2006"), 'y': layoutStep("06"), 'm': layoutStep("01"), 'd': layoutStep("02"), 'e': layoutStep("_2"), 'j': layoutStep("002"),
+	'H': layoutStep("15"), 'I': layoutStep("03"), 'M': layoutStep("04"), 'S': layoutStep("05"), 'p': layoutStep("PM"), 'P': layoutStep("pm"), 'Z': layoutStep("MST"), 'z': layoutStep("-0700"),
+	'C': zeroPaddedStep(2, func(t time.Time) int { return t.Year() / 100 }),
+	'G': zeroPaddedStep(1, isoYear), 'g': zeroPaddedStep(2, func(t time.Time) int { return isoYear(t) % 100 }),
+	'V': zeroPaddedStep(2, func(t time.Time) int { _, w := t.ISOWeek(); return w }),
+	'k': spacePaddedStep(time.Time.Hour), 'l': spacePaddedStep(func(t time.Time) int { return (t.Hour()+11)%12 + 1 }),
+	'u': zeroPaddedStep(1, func(t time.Time) int { return (int(t.Weekday())+6)%7 + 1 }),
+	'w': zeroPaddedStep(1, func(t time.Time) int { return int(t.Weekday()) }),
+	'U': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - int(t.Weekday())) / 7 }),
+	'W': zeroPaddedStep(2, func(t time.Time) int { return (t.YearDay() + 6 - (int(t.Weekday())+6)%7) / 7 }),
 	's': func(dst []byte, t time.Time) []byte { return strconv.AppendInt(dst, t.Unix(), 10) },
-	'f': fraction(9),
-	't': plain("\t"), '%': plain("%"),
+	'f': fractionStep(9),
+	't': literalStep("\t"), '%': literalStep("%"),
 }
 
 func isoYear(t time.Time) int { y, _ := t.ISOWeek(); return y }
 
-func plain(s string) timeStep {
+func literalStep(s string) timeStep {
 	return func(dst []byte, _ time.Time) []byte { return append(dst, s...) }
 }
 
 // compileTime reads a format of strftime, with the additions of Envoy and of the library that it uses: %s (seconds since the epoch),
 // %f (nanoseconds), %3f (the first three digits), %E3S and %E*S (seconds with a fraction), %E4Y, %Ez and %:z (+00:00), %ET. What is no
 // conversion prints as it stands, as in Envoy.
-func compileTime(format string) ([]timeStep, error) {
+func compileTimeFormat(format string) ([]timeStep, error) {
 	var steps []timeStep
 	for format != "" {
 		before, rest, found := strings.Cut(format, "%")
 		if before != "" {
-			steps = append(steps, plain(before))
+			steps = append(steps, literalStep(before))
 		}
 		if !found {
 			break
 		}
-		step, n := timeConversion(rest)
+		step, n := parseConversion(rest)
 		switch {
 		case step != nil:
 		case strings.HasPrefix(strings.TrimLeft(rest, "-_0^#123456789EO"), "n"):
 			return nil, errors.New("time format: %n is not allowed because it inserts a line break") // Envoy refuses it, too
 		default:
-			step = plain("%" + rest[:n])
+			step = literalStep("%" + rest[:n])
 		}
 		steps = append(steps, step)
 		format = rest[n:]
@@ -87,11 +87,11 @@ func compileTime(format string) ([]timeStep, error) {
 }
 
 // timeConversion reads one conversion behind its percent sign; nil with the length of what is none.
-func timeConversion(s string) (timeStep, int) {
+func parseConversion(s string) (timeStep, int) {
 	if s == "" {
 		return nil, 0
 	}
-	if step := conversions[s[0]]; step != nil {
+	if step := strftimeConversions[s[0]]; step != nil {
 		return step, 1
 	}
 	if len(s) == 1 {
@@ -100,26 +100,26 @@ func timeConversion(s string) (timeStep, int) {
 	c, next := s[0], s[1]
 	switch {
 	case c >= '1' && c <= '9' && next == 'f':
-		return fraction(int(c - '0')), 2
+		return fractionStep(int(c - '0')), 2
 	case c == 'E':
-		return extended(s)
-	case c == 'O' && conversions[next] != nil: // other digits, which the C locale has not
-		return conversions[next], 2
+		return parseExtendedConversion(s)
+	case c == 'O' && strftimeConversions[next] != nil: // other digits, which the C locale has not
+		return strftimeConversions[next], 2
 	case c == ':':
-		return offset(s)
+		return parseZoneOffset(s)
 	}
-	return padded(s)
+	return parsePaddedConversion(s)
 }
 
 // offset reads %:z, %::z and %:::z: a time zone's offset with colons, in the last form with as few parts as it has.
-func offset(s string) (timeStep, int) {
+func parseZoneOffset(s string) (timeStep, int) {
 	switch {
 	case strings.HasPrefix(s, ":z"):
-		return layout("-07:00"), 2
+		return layoutStep("-07:00"), 2
 	case strings.HasPrefix(s, "::z"):
-		return layout("-07:00:00"), 3
+		return layoutStep("-07:00:00"), 3
 	case strings.HasPrefix(s, ":::z"):
-		hours, minutes := layout("-07"), layout("-07:00")
+		hours, minutes := layoutStep("-07"), layoutStep("-07:00")
 		return func(dst []byte, t time.Time) []byte {
 			if _, seconds := t.Zone(); seconds%3600 == 0 {
 				return hours(dst, t)
@@ -131,7 +131,7 @@ func offset(s string) (timeStep, int) {
 }
 
 // padded reads a conversion with a flag, a width or both, as the GNU C library has them: %-d, %_H, %^a, %5Y.
-func padded(s string) (timeStep, int) {
+func parsePaddedConversion(s string) (timeStep, int) {
 	n, flag := 0, byte(0)
 	if strings.IndexByte("-_0^#", s[0]) >= 0 {
 		n, flag = 1, s[0]
@@ -140,12 +140,12 @@ func padded(s string) (timeStep, int) {
 	for ; n < len(s) && s[n] >= '0' && s[n] <= '9' && width < 100; n++ { // beyond that nobody means a width
 		width = 10*width + int(s[n]-'0')
 	}
-	if n == len(s) || conversions[s[n]] == nil || s[n] == 'f' {
+	if n == len(s) || strftimeConversions[s[n]] == nil || s[n] == 'f' {
 		return nil, 1
 	}
-	step := conversions[s[n]]
+	step := strftimeConversions[s[n]]
 	if flag != 0 {
-		step = flagged(flag, s[n], step)
+		step = applyFlag(flag, s[n], step)
 	}
 	if width == 0 {
 		return step, n + 1
@@ -166,17 +166,17 @@ func padded(s string) (timeStep, int) {
 }
 
 // extended reads what begins with E.
-func extended(s string) (timeStep, int) {
+func parseExtendedConversion(s string) (timeStep, int) {
 	if len(s) > 2 && (s[2] == 'S' || s[2] == 'f') && (s[1] == '*' || s[1] >= '0' && s[1] <= '9') {
-		part := exact
+		part := appendTrimmedFraction
 		if s[1] != '*' {
-			part = fraction(int(s[1] - '0'))
+			part = fractionStep(int(s[1] - '0'))
 		}
 		if s[2] == 'f' {
 			return part, 3
 		}
 		return func(dst []byte, t time.Time) []byte {
-			dst = append(digits(dst, t.Second(), 2), '.')
+			dst = append(appendZeroPadded(dst, t.Second(), 2), '.')
 			if with := part(dst, t); len(with) > len(dst) {
 				return with
 			}
@@ -185,20 +185,20 @@ func extended(s string) (timeStep, int) {
 	}
 	switch {
 	case strings.HasPrefix(s, "E4Y"):
-		return conversions['Y'], 3
+		return strftimeConversions['Y'], 3
 	case strings.HasPrefix(s, "E*z"):
-		return layout("-07:00:00"), 3
+		return layoutStep("-07:00:00"), 3
 	case s[1] == 'z':
-		return layout("-07:00"), 2
+		return layoutStep("-07:00"), 2
 	case s[1] == 'T':
-		return plain("T"), 2
+		return literalStep("T"), 2
 	}
-	return conversions[s[1]], 2
+	return strftimeConversions[s[1]], 2
 }
 
 // flagged is a conversion with a flag of the GNU C library: without padding, padded with blanks or with zeros, in capitals or in the
 // other case, which is that of small letters for what has capitals alone.
-func flagged(flag, conversion byte, step timeStep) timeStep {
+func applyFlag(flag, conversion byte, step timeStep) timeStep {
 	return func(dst []byte, t time.Time) []byte {
 		start := len(dst)
 		dst = step(dst, t)
@@ -228,24 +228,24 @@ func flagged(flag, conversion byte, step timeStep) timeStep {
 }
 
 // fraction is the first n digits of the second's fraction.
-func fraction(n int) timeStep {
+func fractionStep(n int) timeStep {
 	if n == 0 {
-		return plain("")
+		return literalStep("")
 	}
 	unit := pow10(9 - n)
-	return func(dst []byte, t time.Time) []byte { return digits(dst, t.Nanosecond()/unit, n) }
+	return func(dst []byte, t time.Time) []byte { return appendZeroPadded(dst, t.Nanosecond()/unit, n) }
 }
 
 // exact is the second's fraction without the zeros at its end.
-func exact(dst []byte, t time.Time) []byte {
+func appendTrimmedFraction(dst []byte, t time.Time) []byte {
 	if t.Nanosecond() == 0 {
 		return dst
 	}
-	return bytes.TrimRight(digits(dst, t.Nanosecond(), 9), "0")
+	return bytes.TrimRight(appendZeroPadded(dst, t.Nanosecond(), 9), "0")
 }
 
 // digits appends v with at least n digits.
-func digits(dst []byte, v, n int) []byte {
+func appendZeroPadded(dst []byte, v, n int) []byte {
 	for limit := pow10(n - 1); limit > 1 && v < limit; limit /= 10 {
 		dst = append(dst, '0')
 	}

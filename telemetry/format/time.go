@@ -7,24 +7,24 @@ import (
 
 // timeOperator is %START_TIME(format)% and its kin: by default UTC with milliseconds, 2006-01-02T15:04:05.000Z, or with the
 // offset of the local zone. The argument is a format as compileTime reads it.
-func timeOperator(local bool, get func(*record) (time.Time, bool)) func(part, Options) (operator, error) {
-	return func(p part, _ Options) (operator, error) {
+func timeOperatorBuilder(local bool, get func(*record) (time.Time, bool)) func(token, Options) (operator, error) {
+	return func(p token, _ Options) (operator, error) {
 		layout := p.arg
 		if layout == "" && local {
 			layout = "%Y-%m-%dT%H:%M:%E3S%z"
 		}
-		steps, err := compileTime(layout)
+		steps, err := compileTimeFormat(layout)
 		if err != nil {
 			return nil, err
 		}
-		var usual clock
-		return func(dst []byte, r *record) ([]byte, kind) {
+		var cache timestampCache
+		return func(dst []byte, r *record) ([]byte, valueKind) {
 			t, ok := get(r)
 			switch {
 			case !ok:
-				return dst, absent
+				return dst, kindAbsent
 			case layout == "":
-				return usual.appendTime(dst, t), text
+				return cache.appendTime(dst, t), kindString
 			case local:
 				t = t.Local()
 			default:
@@ -33,30 +33,30 @@ func timeOperator(local bool, get func(*record) (time.Time, bool)) func(part, Op
 			for _, step := range steps {
 				dst = step(dst, t)
 			}
-			return dst, text
+			return dst, kindString
 		}, nil
 	}
 }
 
-func started(r *record) (time.Time, bool) { return r.Start, true }
+func startTime(r *record) (time.Time, bool) { return r.Start, true }
 
-func now(*record) (time.Time, bool) { return time.Now(), true }
+func emitTime(*record) (time.Time, bool) { return time.Now(), true }
 
 // clock writes the default format, 2006-01-02T15:04:05.000Z. It keeps the text of the second that it wrote last: a busy log has
 // thousands of lines in it. It may be used by any number of goroutines.
-type clock struct{ last atomic.Pointer[second] }
+type timestampCache struct{ last atomic.Pointer[cachedSecond] }
 
-type second struct {
-	unix int64
-	text string // up to the point
+type cachedSecond struct {
+	unix   int64
+	prefix string // up to the point
 }
 
-func (c *clock) appendTime(dst []byte, t time.Time) []byte {
+func (c *timestampCache) appendTime(dst []byte, t time.Time) []byte {
 	s, now := c.last.Load(), t.Unix()
 	if s == nil || s.unix != now {
-		s = &second{now, t.UTC().Format("2006-01-02T15:04:05.")}
+		s = &cachedSecond{now, t.UTC().Format("2006-01-02T15:04:05.")}
 		c.last.Store(s)
 	}
 	ms := t.Nanosecond() / 1e6
-	return append(append(dst, s.text...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
+	return append(append(dst, s.prefix...), byte('0'+ms/100), byte('0'+ms/10%10), byte('0'+ms%10), 'Z')
 }

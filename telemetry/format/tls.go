@@ -11,8 +11,8 @@ import (
 )
 
 // handshake makes an operator of what a downstream TLS handshake proved; empty is absent.
-func handshake(get func(*telemetry.TLS) string) operator {
-	return str(func(r *record) string {
+func downstreamTLSOperator(get func(*telemetry.TLS) string) operator {
+	return stringOperator(func(r *record) string {
 		if r.TLS == nil || r.TLS.State == nil {
 			return ""
 		}
@@ -21,8 +21,8 @@ func handshake(get func(*telemetry.TLS) string) operator {
 }
 
 // ofPeer makes an operator of the peer's certificate.
-func ofPeer(get func(*x509.Certificate) string) operator {
-	return handshake(func(t *telemetry.TLS) string {
+func peerCertOperator(get func(*x509.Certificate) string) operator {
+	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
 			return get(c)
 		}
@@ -31,8 +31,8 @@ func ofPeer(get func(*x509.Certificate) string) operator {
 }
 
 // ofChain joins a text of each certificate that the peer sent.
-func ofChain(get func(*x509.Certificate) string) operator {
-	return handshake(func(t *telemetry.TLS) string {
+func peerChainOperator(get func(*x509.Certificate) string) operator {
+	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		var all []string
 		for _, c := range t.State.PeerCertificates {
 			all = append(all, get(c))
@@ -41,20 +41,20 @@ func ofChain(get func(*x509.Certificate) string) operator {
 	})
 }
 
-func subject(c *x509.Certificate) string { return c.Subject.String() } // RFC 2253, as Envoy
-func issuer(c *x509.Certificate) string  { return c.Issuer.String() }
-func serial(c *x509.Certificate) string  { return telemetry.SerialText(c.SerialNumber) }
-func dns(c *x509.Certificate) string     { return strings.Join(c.DNSNames, ",") }
-func emails(c *x509.Certificate) string  { return strings.Join(c.EmailAddresses, ",") }
+func certSubject(c *x509.Certificate) string   { return c.Subject.String() } // RFC 2253, as Envoy
+func certIssuer(c *x509.Certificate) string    { return c.Issuer.String() }
+func certSerial(c *x509.Certificate) string    { return telemetry.SerialText(c.SerialNumber) }
+func certDNSSANs(c *x509.Certificate) string   { return strings.Join(c.DNSNames, ",") }
+func certEmailSANs(c *x509.Certificate) string { return strings.Join(c.EmailAddresses, ",") }
 
-func uris(t *telemetry.TLS) string {
+func peerURISANs(t *telemetry.TLS) string {
 	if c := t.Peer(); t.PeerURISANs == "" && c != nil {
-		return joined(c.URIs, (*url.URL).String)
+		return joinWithCommas(c.URIs, (*url.URL).String)
 	}
 	return t.PeerURISANs
 }
 
-func ips(c *x509.Certificate) string {
+func certIPSANs(c *x509.Certificate) string {
 	var all []string
 	for _, ip := range c.IPAddresses {
 		all = append(all, ip.String())
@@ -62,7 +62,7 @@ func ips(c *x509.Certificate) string {
 	return strings.Join(all, ",")
 }
 
-func joined[T any](list []T, s func(T) string) string {
+func joinWithCommas[T any](list []T, s func(T) string) string {
 	all := make([]string, len(list))
 	for i := range list {
 		all[i] = s(list[i])
@@ -71,18 +71,18 @@ func joined[T any](list []T, s func(T) string) string {
 }
 
 // peerURISAN is the peer's identity: that of the connection itself, or of the tunnel that it is in.
-func peerURISAN() operator {
-	direct := handshake(uris)
-	tunnel := str(func(r *record) string { return r.PeerPrincipal })
-	return func(dst []byte, r *record) ([]byte, kind) {
-		if out, k := direct(dst, r); k != absent {
+func peerURISANOperator() operator {
+	direct := downstreamTLSOperator(peerURISANs)
+	tunnel := stringOperator(func(r *record) string { return r.PeerPrincipal })
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		if out, k := direct(dst, r); k != kindAbsent {
 			return out, k
 		}
 		return tunnel(dst, r)
 	}
 }
 
-func group(t *telemetry.TLS) string {
+func tlsGroupName(t *telemetry.TLS) string {
 	switch id := t.State.CurveID; id {
 	case 0:
 		return ""
@@ -95,11 +95,11 @@ func group(t *telemetry.TLS) string {
 	}
 }
 
-func cipher(t *telemetry.TLS) string { return tls.CipherSuiteName(t.State.CipherSuite) }
+func tlsCipherName(t *telemetry.TLS) string { return tls.CipherSuiteName(t.State.CipherSuite) }
 
 // ofIssuer makes an operator of the certificate that signed the peer's, as it was verified.
-func ofIssuer(get func(*x509.Certificate) string) operator {
-	return handshake(func(t *telemetry.TLS) string {
+func issuerCertOperator(get func(*x509.Certificate) string) operator {
+	return downstreamTLSOperator(func(t *telemetry.TLS) string {
 		if chains := t.State.VerifiedChains; len(chains) > 0 && len(chains[0]) > 1 {
 			return get(chains[0][1])
 		}
@@ -108,19 +108,19 @@ func ofIssuer(get func(*x509.Certificate) string) operator {
 }
 
 // linkTLS is what the endpoint's own handshake proved; nil without one.
-func linkTLS(r *record) *telemetry.TLS {
+func upstreamConnTLS(r *record) *telemetry.TLS {
 	if r.Link == nil {
 		return nil
 	}
 	return r.Link.TLS
 }
 
-func downstreamTLS(r *record) *telemetry.TLS { return r.TLS }
+func downstreamConnTLS(r *record) *telemetry.TLS { return r.TLS }
 
 // upstreamTLS makes an operator of it; empty is absent.
-func upstreamTLS(get func(*telemetry.TLS) string) operator {
-	return str(func(r *record) string {
-		if t := linkTLS(r); t != nil {
+func upstreamTLSOperator(get func(*telemetry.TLS) string) operator {
+	return stringOperator(func(r *record) string {
+		if t := upstreamConnTLS(r); t != nil {
 			return get(t)
 		}
 		return ""
@@ -128,8 +128,8 @@ func upstreamTLS(get func(*telemetry.TLS) string) operator {
 }
 
 // ofUpstreamPeer makes an operator of the endpoint's certificate.
-func ofUpstreamPeer(get func(*x509.Certificate) string) operator {
-	return upstreamTLS(func(t *telemetry.TLS) string {
+func upstreamCertOperator(get func(*x509.Certificate) string) operator {
+	return upstreamTLSOperator(func(t *telemetry.TLS) string {
 		if c := t.Peer(); c != nil {
 			return get(c)
 		}
@@ -137,13 +137,13 @@ func ofUpstreamPeer(get func(*x509.Certificate) string) operator {
 	})
 }
 
-func notBefore(c *x509.Certificate) time.Time { return c.NotBefore }
-func notAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
+func certNotBefore(c *x509.Certificate) time.Time { return c.NotBefore }
+func certNotAfter(c *x509.Certificate) time.Time  { return c.NotAfter }
 
 // validity is …_PEER_CERT_V_START and …_V_END, with a time format as that of START_TIME.
-func validity(of func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time) func(part, Options) (operator, error) {
-	return timeOperator(false, func(r *record) (time.Time, bool) {
-		c := of(r).Peer()
+func certValidityBuilder(getTLS func(*record) *telemetry.TLS, get func(*x509.Certificate) time.Time) func(token, Options) (operator, error) {
+	return timeOperatorBuilder(false, func(r *record) (time.Time, bool) {
+		c := getTLS(r).Peer()
 		if c == nil {
 			return time.Time{}, false
 		}

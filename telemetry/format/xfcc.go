@@ -9,16 +9,16 @@ import (
 )
 
 // clientCertKeys are what an element of x-forwarded-client-cert may hold.
-var clientCertKeys = []string{"by", "hash", "cert", "chain", "subject", "uri", "dns"}
+var xfccKeys = []string{"by", "hash", "cert", "chain", "subject", "uri", "dns"}
 
 // clientCert is %XFCC_VALUE(key)%: one value of x-forwarded-client-cert, the first of that key in the first element that has one. A value
 // may be in quotes, in which a backslash stands before a quote.
-func clientCert(p part, _ Options) (operator, error) {
+func compileXFCCValue(p token, _ Options) (operator, error) {
 	key := strings.ToLower(p.arg)
-	if !slices.Contains(clientCertKeys, key) {
-		return nil, fmt.Errorf("invalid argument %q: expected %s", p.arg, strings.Join(clientCertKeys, ", "))
+	if !slices.Contains(xfccKeys, key) {
+		return nil, fmt.Errorf("invalid argument %q: expected %s", p.arg, strings.Join(xfccKeys, ", "))
 	}
-	return func(dst []byte, r *record) ([]byte, kind) {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
 		rest, ok := telemetry.First(r.RequestHeaders, "x-forwarded-client-cert")
 		for ok && rest != "" {
 			var name string
@@ -26,17 +26,17 @@ func clientCert(p part, _ Options) (operator, error) {
 				break
 			}
 			var value string
-			value, rest = clientCertValue(rest)
+			value, rest = cutXFCCValue(rest)
 			if strings.EqualFold(strings.TrimSpace(name), key) && value != "" {
-				return append(dst, value...), text
+				return append(dst, value...), kindString
 			}
 		}
-		return dst, absent
+		return dst, kindAbsent
 	}, nil
 }
 
 // clientCertValue reads a value up to its separator.
-func clientCertValue(s string) (value, rest string) {
+func cutXFCCValue(s string) (value, rest string) {
 	if !strings.HasPrefix(s, `"`) {
 		end := strings.IndexAny(s, ";,")
 		if end < 0 {

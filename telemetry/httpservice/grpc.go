@@ -19,7 +19,7 @@ import (
 // GRPC is a connection to a collector that speaks gRPC. It is there as soon as it is used, and dials again within [LongestRetry].
 type GRPC struct {
 	*grpc.ClientConn
-	last atomic.Pointer[net.Conn]
+	lastConn atomic.Pointer[net.Conn]
 }
 
 // NewGRPC makes one that dials nothing yet.
@@ -32,7 +32,7 @@ func NewGRPC(authority string, dial Dialer) (*GRPC, error) {
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {
 			c, err := dial(ctx)
 			if err == nil {
-				g.last.Store(&c)
+				g.lastConn.Store(&c)
 			}
 			return c, err
 		}),
@@ -96,7 +96,7 @@ func (r *Remote) Close() {
 
 // Renew is for a collector that has not answered in time: it may never. The next call takes a new connection, perhaps to another endpoint.
 func (g *GRPC) Renew() {
-	if c := g.last.Swap(nil); c != nil {
+	if c := g.lastConn.Swap(nil); c != nil {
 		_ = (*c).Close() // it fails if it is closed already
 	}
 }

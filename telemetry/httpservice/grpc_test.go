@@ -13,7 +13,7 @@ import (
 )
 
 // However long a collector has been away, it is looked for again within two seconds.
-func TestGRPCLooksAgainSoon(t *testing.T) {
+func TestGRPCReconnectBackoffIsCapped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var tries []time.Time
 		g, err := NewGRPC("logs", func(context.Context) (net.Conn, error) {
@@ -23,8 +23,8 @@ func TestGRPCLooksAgainSoon(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		const away = 10 * time.Minute
-		ctx, cancel := context.WithTimeout(t.Context(), away)
+		const downtime = 10 * time.Minute
+		ctx, cancel := context.WithTimeout(t.Context(), downtime)
 		defer cancel()
 		if _, err := logspb.NewLogsServiceClient(g).Export(ctx, nil, grpc.WaitForReady(true)); err == nil {
 			t.Fatal("somebody answers")
@@ -38,8 +38,8 @@ func TestGRPCLooksAgainSoon(t *testing.T) {
 				t.Errorf("%v between tries %d and %d", d, i-1, i)
 			}
 		}
-		if len(tries) < int(away/LongestRetry)/2 {
-			t.Errorf("%d tries in %v", len(tries), away)
+		if len(tries) < int(downtime/LongestRetry)/2 {
+			t.Errorf("%d tries in %v", len(tries), downtime)
 		}
 	})
 }

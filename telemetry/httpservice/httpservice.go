@@ -57,8 +57,8 @@ type Client struct {
 	Headers http.Header
 	Timeout time.Duration // of one request
 
-	host string // the Host header
-	http http.Client
+	host       string // the Host header
+	httpClient http.Client
 }
 
 // New finds its way from an HttpService. The error names the field.
@@ -113,8 +113,8 @@ func NewFor(cluster, uri, host string, o Options) (*Client, error) {
 		return nil, fmt.Errorf("cluster %q: %w", cluster, err)
 	}
 	c := &Client{URL: "http://collector" + path, Headers: http.Header{}, Timeout: cmp.Or(o.Timeout, DefaultTimeout), host: host}
-	c.http = http.Client{
-		Transport: hostTransport{&http.Transport{
+	c.httpClient = http.Client{
+		Transport: hostHeaderTransport{&http.Transport{
 			DialContext:  func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) },
 			MaxIdleConns: 2, IdleConnTimeout: time.Minute, // one request at a time; do not keep a connection for nothing
 		}, host},
@@ -156,56 +156,56 @@ func Host(cluster string) string {
 }
 
 // hostTransport sets the Host header, which is not that of the URL.
-type hostTransport struct {
+type hostHeaderTransport struct {
 	*http.Transport
 	host string
 }
 
-func (h hostTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+func (h hostHeaderTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context()) // a RoundTripper must not change its request
 	r.Host = h.host
 	return h.Transport.RoundTrip(r)
 }
 
 // HTTP is the client alone, for exporters that make their own requests to URL.
-func (c *Client) HTTP() *http.Client { return &c.http }
+func (c *Client) HTTP() *http.Client { return &c.httpClient }
 
 // Close gives up idle connections.
-func (c *Client) Close() { c.http.CloseIdleConnections() }
+func (c *Client) Close() { c.httpClient.CloseIdleConnections() }
 
 // largestAnswer is what is read of an answer: more than any has to say.
-const largestAnswer = 64 << 10
+const maxResponseBytes = 64 << 10
 
 // Send posts a body once, and returns what the collector answers: its first 64 KiB. ctx bounds it, and not Timeout.
-func (c *Client) Send(ctx context.Context, contentType string, body []byte) (answer []byte, err error) {
+func (c *Client) Send(ctx context.Context, contentType string, body []byte) (response []byte, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, c.URL, bytes.NewReader(body))
 	if err != nil {
 		return nil, err
 	}
 	req.Header = c.Headers.Clone()
 	req.Header.Set("Content-Type", contentType)
-	resp, err := c.http.Do(req)
+	resp, err := c.httpClient.Do(req)
 	if err != nil {
 		return nil, &delivery.Later{Err: err}
 	}
-	defer func() { _ = resp.Body.Close() }()                           // all that is wanted was read
-	answer, err = io.ReadAll(io.LimitReader(resp.Body, largestAnswer)) // to its end, so that the connection can be used again
+	defer func() { _ = resp.Body.Close() }()                                // all that is wanted was read
+	response, err = io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes)) // to its end, so that the connection can be used again
 	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
 		if err != nil {
 			return nil, &delivery.Later{Err: fmt.Errorf("the collector's response is truncated: %w", err)}
 		}
-		return answer, nil
+		return response, nil
 	}
 	err = fmt.Errorf("collector responded with %s", resp.Status)
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return nil, &delivery.Later{Err: err, After: retryAfter(resp.Header.Get("Retry-After"))}
+		return nil, &delivery.Later{Err: err, After: parseRetryAfter(resp.Header.Get("Retry-After"))}
 	}
 	return nil, err
 }
 
 // retryAfter reads either form of the header (RFC 9110, 10.2.3); 0 if it says nothing.
-func retryAfter(value string) time.Duration {
+func parseRetryAfter(value string) time.Duration {
 	if seconds, err := strconv.ParseUint(value, 10, 31); err == nil {
 		return time.Duration(seconds) * time.Second
 	}

@@ -20,7 +20,7 @@ import (
 )
 
 // to leads every cluster to an address.
-func to(addr string) Options {
+func optionsDialing(addr string) Options {
 	return Options{
 		Dial: func(string) (Dialer, error) {
 			return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }, nil
@@ -29,27 +29,27 @@ func to(addr string) Options {
 	}
 }
 
-func service(uri string) *corev3.HttpService {
+func newHTTPService(uri string) *corev3.HttpService {
 	return &corev3.HttpService{
 		HttpUri:             &corev3.HttpUri{Uri: uri, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "outbound|4318||otel.obs.svc.cluster.local"}, Timeout: durationpb.New(time.Minute)},
 		RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X-Token", Value: "%ENVIRONMENT(TOKEN)%"}}},
 	}
 }
 
-func post(t *testing.T, c *Client) error {
+func postBatch(t *testing.T, c *Client) error {
 	t.Helper()
 	return c.Post(t.Context(), "text/plain", []byte("batch"))
 }
 
 // What a collector cannot take now it gets again; what it refuses for good it does not.
-func TestRetries(t *testing.T) {
+func TestPostRetriesOnlyTemporaryFailures(t *testing.T) {
 	for _, c := range []struct {
-		answers []int
-		fails   bool
+		statuses []int
+		fails    bool
 	}{
 		{[]int{200}, false}, {[]int{503, 202}, false}, {[]int{429, 502, 200}, false}, {[]int{504, 400}, true}, {[]int{500}, true}, {[]int{302}, true},
 	} {
-		t.Run(fmt.Sprint(c.answers), func(t *testing.T) {
+		t.Run(fmt.Sprint(c.statuses), func(t *testing.T) {
 			t.Parallel()
 			n := 0
 			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -57,27 +57,27 @@ func TestRetries(t *testing.T) {
 				if err != nil || string(body) != "batch" || r.Host != "otel.obs" || r.URL.Path != "/v1/logs" || r.Header.Get("X-Token") != "secret" {
 					t.Errorf("%s %s %v: %q, %v", r.Host, r.URL, r.Header, body, err)
 				}
-				w.WriteHeader(c.answers[n])
+				w.WriteHeader(c.statuses[n])
 				n++
 			}))
 			defer s.Close()
-			client, err := New(service("http://otel.obs/v1/logs"), to(s.Listener.Addr().String()))
+			client, err := New(newHTTPService("http://otel.obs/v1/logs"), optionsDialing(s.Listener.Addr().String()))
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer client.Close()
-			if err := post(t, client); (err != nil) != c.fails {
+			if err := postBatch(t, client); (err != nil) != c.fails {
 				t.Error(err)
 			}
-			if n != len(c.answers) {
-				t.Errorf("%d requests, want %d", n, len(c.answers))
+			if n != len(c.statuses) {
+				t.Errorf("%d requests, want %d", n, len(c.statuses))
 			}
 		})
 	}
 }
 
 // A collector that asks for more time than there is is not asked again; one that is not there is asked until patience ends, or the caller's.
-func TestGivesUp(t *testing.T) {
+func TestPostStopsRetrying(t *testing.T) {
 	t.Run("Retry-After", func(t *testing.T) {
 		t.Parallel()
 		n := 0
@@ -87,21 +87,21 @@ func TestGivesUp(t *testing.T) {
 			w.WriteHeader(http.StatusTooManyRequests)
 		}))
 		defer s.Close()
-		client, err := New(service("/x"), to(s.Listener.Addr().String()))
+		client, err := New(newHTTPService("/x"), optionsDialing(s.Listener.Addr().String()))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := post(t, client); err == nil || n != 1 {
+		if err := postBatch(t, client); err == nil || n != 1 {
 			t.Errorf("%d requests, error %v", n, err)
 		}
 	})
 	t.Run("gone", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			o := to("")
+			o := optionsDialing("")
 			o.Dial = func(string) (Dialer, error) {
 				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
 			}
-			client, err := New(service("/x"), o)
+			client, err := New(newHTTPService("/x"), o)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -114,7 +114,7 @@ func TestGivesUp(t *testing.T) {
 	})
 }
 
-func TestHost(t *testing.T) {
+func TestHostFromClusterName(t *testing.T) {
 	for cluster, want := range map[string]string{
 		"outbound|9411||zipkin.istio-system.svc.cluster.local": "zipkin.istio-system.svc.cluster.local:9411",
 		"zipkin": "zipkin", "a|b": "localhost", "": "localhost",
@@ -137,12 +137,12 @@ func TestSplitURI(t *testing.T) {
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestNewRejectsInvalidConfig(t *testing.T) {
 	for want, s := range map[string]*corev3.HttpService{
-		"http_uri.cluster is empty": {}, "invalid URL escape": service("x/%zz"),
-		"request_headers_to_add[X]": {HttpUri: service("/").HttpUri, RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X", Value: "%NOPE%"}}}},
+		"http_uri.cluster is empty": {}, "invalid URL escape": newHTTPService("x/%zz"),
+		"request_headers_to_add[X]": {HttpUri: newHTTPService("/").HttpUri, RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X", Value: "%NOPE%"}}}},
 	} {
-		if _, err := New(s, to("127.0.0.1:1")); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := New(s, optionsDialing("127.0.0.1:1")); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want %q in it", err, want)
 		}
 	}

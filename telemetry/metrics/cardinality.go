@@ -30,11 +30,11 @@ type LabelValues struct {
 // Cardinality counts. It takes some milliseconds when there are thousands of label sets; requests meanwhile go on.
 func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Lock()
-	c := Cardinality{LabelSets: len(m.byLabels), Max: m.opts.MaxSeries, Refused: m.overflow.Load(), Idle: m.opts.Idle, IdleWhenMany: min(m.opts.Idle, crowded)}
+	c := Cardinality{LabelSets: len(m.byLabels), Max: m.opts.MaxSeries, Refused: m.overflowCount.Load(), Idle: m.opts.Idle, IdleWhenMany: min(m.opts.Idle, shortIdleTimeout)}
 	var texts []string
 	for id := range m.byLabels {
-		for i, text := range id.labels[:len(shapeMetrics[id.shape])] {
-			if text != dropped && (i == 0 || text != id.labels[i-1]) {
+		for i, text := range id.labels[:len(metricsByKind[id.kind])] {
+			if text != droppedLabels && (i == 0 || text != id.labels[i-1]) {
 				texts = append(texts, text)
 			}
 		}
@@ -42,7 +42,7 @@ func (m *Mesh) Cardinality() Cardinality {
 	m.mu.Unlock()
 	values := map[string]map[string]struct{}{}
 	for _, text := range texts {
-		eachLabel(text, func(name, value string) {
+		forEachLabel(text, func(name, value string) {
 			if values[name] == nil {
 				values[name] = map[string]struct{}{}
 			}
@@ -59,7 +59,7 @@ func (m *Mesh) Cardinality() Cardinality {
 }
 
 // eachLabel takes apart what renderLabels wrote. Values stay escaped.
-func eachLabel(text string, f func(name, value string)) {
+func forEachLabel(text string, f func(name, value string)) {
 	for text != "" {
 		name, rest, ok := strings.Cut(text, `="`)
 		if !ok {

@@ -18,22 +18,22 @@ import (
 
 // definition is a metric that the configuration defines (MetricDefinition), which only an EnvoyFilter can bring to a waypoint. As in Istio it
 // is recorded at the end of each request and TCP session, and has no labels but those that the configuration gives it.
-type definition struct {
-	name        string // as it is exported: istio_ and the configured name
-	kind        stats.MetricType
-	source      string
-	value       *cel.Program
-	expressions expressions // of rules
-	rules       []rule
+type customMetric struct {
+	name         string // as it is exported: istio_ and the configured name
+	kind         stats.MetricType
+	valueSource  string
+	valueProgram *cel.Program
+	expressions  expressionList // of rules
+	rules        []overrideRule
 }
 
 // define compiles the definitions, with the labels that c.Metrics have for them.
-func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string, args ...any)) {
+func compileCustomMetrics(p *statsConfig, c *stats.PluginConfig, env *cel.Env, report func(f string, args ...any)) {
 	for _, d := range c.GetDefinitions() {
 		where := "definitions[" + d.GetName() + "]"
-		name := "istio_" + promName(d.GetName())
-		taken := slices.Contains(metricNames[:], name) || name == buildInfo ||
-			slices.ContainsFunc(p.custom, func(o *definition) bool { return o.name == name })
+		name := "istio_" + sanitizePromName(d.GetName())
+		taken := slices.Contains(metricNames[:], name) || name == buildInfoMetric ||
+			slices.ContainsFunc(p.customMetrics, func(o *customMetric) bool { return o.name == name })
 		if taken {
 			report("%s: a metric with this name already exists; the new definition is ignored", where)
 			continue
@@ -46,7 +46,7 @@ func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string
 		for _, attribute := range program.Unavailable() {
 			report("%s.value: attribute %s is not supported and is always unset", where, attribute)
 		}
-		out := &definition{name: name, kind: d.GetType(), source: d.GetValue(), value: program}
+		out := &customMetric{name: name, kind: d.GetType(), valueSource: d.GetValue(), valueProgram: program}
 		for _, m := range c.GetMetrics() {
 			if m.GetName() != "" && m.GetName() != d.GetName() {
 				continue
@@ -57,26 +57,26 @@ func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string
 				}
 				continue
 			}
-			tell := report
+			reportRule := report
 			if m.GetName() == "" {
-				tell = func(string, ...any) {} // it is told for all metrics
+				reportRule = func(string, ...any) {} // it is told for all metrics
 			}
-			if r, ok := compileRule(m, &out.expressions, env, tell); ok {
+			if r, ok := compileRule(m, &out.expressions, env, reportRule); ok {
 				out.rules = append(out.rules, r)
 			}
 		}
-		p.custom = append(p.custom, out)
+		p.customMetrics = append(p.customMetrics, out)
 	}
 }
 
 // String is what tells definitions apart.
-func (d *definition) String() string {
-	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.kind, d.source, d.rules, d.expressions.sources())
+func (d *customMetric) String() string {
+	return fmt.Sprintf("%s %v %q %#v %q", d.name, d.kind, d.valueSource, d.rules, d.expressions.sources())
 }
 
 // amount is the value of a record. What is no whole number counts as 0.
-func (d *definition) amount(r *telemetry.Record) uint64 {
-	text, _ := d.value.Text(r)
+func (d *customMetric) evalValue(r *telemetry.Record) uint64 {
+	text, _ := d.valueProgram.Text(r)
 	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
 	if err != nil {
 		return 0
@@ -85,26 +85,26 @@ func (d *definition) amount(r *telemetry.Record) uint64 {
 }
 
 // customs are the series of all definitions.
-type customs struct {
+type customSeriesSet struct {
 	mu     sync.Mutex
-	series map[customID]*custom
+	series map[customSeriesID]*customSeries
 }
 
-type customID struct{ name, labels string }
+type customSeriesID struct{ name, labels string }
 
-type custom struct {
-	kind  stats.MetricType
-	value atomic.Uint64
-	hist  *histogram // of a histogram
-	used  time.Time
-	idle  time.Duration
+type customSeries struct {
+	kind        stats.MetricType
+	value       atomic.Uint64
+	hist        *histogram // of a histogram
+	lastUsed    time.Time
+	idleTimeout time.Duration
 }
 
 // observeCustom records the metrics that the configuration defines.
 func (c *Chain) observeCustom(r *telemetry.Record) {
-	for _, d := range c.policy.custom {
-		id := customID{d.name, relabel(d.rules, nil, splitValues(d.expressions.evaluate(r)))}
-		s, amount := c.mesh.customSeries(id, d, c.policy.idle), d.amount(r)
+	for _, d := range c.config.customMetrics {
+		id := customSeriesID{d.name, relabel(d.rules, nil, splitValues(d.expressions.evaluate(r)))}
+		s, amount := c.mesh.getOrCreateCustomSeries(id, d, c.config.idleTimeout), d.evalValue(r)
 		switch {
 		case s.hist != nil:
 			s.hist.observe(amount)
@@ -116,54 +116,54 @@ func (c *Chain) observeCustom(r *telemetry.Record) {
 	}
 }
 
-func (m *Mesh) customSeries(id customID, d *definition, idle time.Duration) *custom {
+func (m *Mesh) getOrCreateCustomSeries(id customSeriesID, d *customMetric, idle time.Duration) *customSeries {
 	now := m.opts.Now()
 	m.custom.mu.Lock()
 	defer m.custom.mu.Unlock()
 	if m.custom.series == nil {
-		m.custom.series = map[customID]*custom{}
+		m.custom.series = map[customSeriesID]*customSeries{}
 	}
 	s := m.custom.series[id]
 	if s == nil && len(m.custom.series) >= m.opts.MaxSeries {
-		m.custom.expire(now, crowded)
+		m.custom.expire(now, shortIdleTimeout)
 	}
 	if s == nil && len(m.custom.series) >= m.opts.MaxSeries {
-		m.overflow.Add(1)
+		m.overflowCount.Add(1)
 		id.labels = "" // what does not fit is counted together
 		s = m.custom.series[id]
 	}
 	if s == nil {
-		s = &custom{kind: d.kind, idle: cmp.Or(idle, m.opts.Idle)}
+		s = &customSeries{kind: d.kind, idleTimeout: cmp.Or(idle, m.opts.Idle)}
 		if d.kind == stats.MetricType_HISTOGRAM {
-			h := newHistogram(boundsOf(d.name, m.opts.Buckets))
+			h := newHistogram(bucketBoundsFor(d.name, m.opts.Buckets))
 			s.hist = &h
 		}
 		m.custom.series[id] = s
 	}
-	s.used = now
+	s.lastUsed = now
 	return s
 }
 
 // expire forgets what nobody has used for longer than longest, or than its configuration says.
-func (c *customs) expire(now time.Time, longest time.Duration) {
+func (c *customSeriesSet) expire(now time.Time, maxIdle time.Duration) {
 	for id, s := range c.series {
-		if now.Sub(s.used) > min(s.idle, longest) {
+		if now.Sub(s.lastUsed) > min(s.idleTimeout, maxIdle) {
 			delete(c.series, id)
 		}
 	}
 }
 
 // write writes all series.
-func (c *customs) write(e *emitter, now time.Time) {
+func (c *customSeriesSet) write(e *promWriter, now time.Time) {
 	c.mu.Lock()
-	c.expire(now, forever)
-	all := make([]customID, 0, len(c.series))
-	series := make(map[customID]*custom, len(c.series))
+	c.expire(now, noIdleLimit)
+	all := make([]customSeriesID, 0, len(c.series))
+	series := make(map[customSeriesID]*customSeries, len(c.series))
 	for id, s := range c.series {
 		all, series[id] = append(all, id), s
 	}
 	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b customID) int {
+	slices.SortFunc(all, func(a, b customSeriesID) int {
 		return cmp.Or(strings.Compare(a.name, b.name), strings.Compare(a.labels, b.labels))
 	})
 	var kind stats.MetricType
@@ -171,15 +171,15 @@ func (c *customs) write(e *emitter, now time.Time) {
 		s := series[id]
 		if i == 0 || all[i-1].name != id.name {
 			kind = s.kind
-			e.str("# TYPE ", id.name, " ", strings.ToLower(kind.String()), "\n")
+			e.writeStrings("# TYPE ", id.name, " ", strings.ToLower(kind.String()), "\n")
 		}
 		switch {
 		case s.kind != kind: // two configurations define one name in two ways; Prometheus takes one
 		case s.hist != nil:
-			e.buckets(id.name, id.labels, s.hist, nil)
+			e.writeHistogram(id.name, id.labels, s.hist, nil)
 		default:
-			e.str(id.name, "{", id.labels, "} ")
-			e.line(s.value.Load())
+			e.writeStrings(id.name, "{", id.labels, "} ")
+			e.writeValueLine(s.value.Load())
 		}
 	}
 }

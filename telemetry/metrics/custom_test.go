@@ -11,10 +11,10 @@ import (
 )
 
 // Metrics of the configuration's own: recorded at the end of requests and sessions, with the labels that it gives them and no others.
-func TestDefinitions(t *testing.T) {
-	now := start
+func TestCustomMetricDefinitions(t *testing.T) {
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute, MaxSeries: 3, Buckets: map[string][]float64{"istiocustom.istio_upload": {10, 100}}})
-	c, unhonoured := m.Chain(&stats.PluginConfig{
+	c, unsupported := m.Chain(&stats.PluginConfig{
 		Reporter: stats.Reporter_SERVER_GATEWAY,
 		Definitions: []*stats.MetricDefinition{
 			{Name: "errors", Value: "response.code >= 500 ? 1 : 0"},
@@ -31,15 +31,15 @@ func TestDefinitions(t *testing.T) {
 			{Name: "errors", Drop: true},
 		},
 	})
-	if all := strings.Join(unhonoured, "\n"); len(unhonoured) != 5 || strings.Count(all, "a metric with this name already exists") != 3 ||
+	if all := strings.Join(unsupported, "\n"); len(unsupported) != 5 || strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
-		t.Errorf("reported %q", unhonoured)
+		t.Errorf("reported %q", unsupported)
 	}
 	for _, r := range []telemetry.Record{{Path: "/a", ResponseCode: 503}, {Path: "/a", ResponseCode: 500}, {Path: "/a", ResponseCode: 201}} {
-		r.Start, r.RequestHeaders, r.BytesReceived = start, headerOf("1234567890"), 40
+		r.Start, r.RequestHeaders, r.BytesReceived = testStartTime, singleValueHeaders("1234567890"), 40
 		c.ObserveHTTP(&r)
 	}
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	for _, want := range []string{
 		"# TYPE istio_errors counter\nistio_errors{mesh=\"blue\",path=\"/a\",reporter=\"me\"} 2\n",
 		"# TYPE istio_last_code gauge\nistio_last_code{mesh=\"blue\"} 201\n",
@@ -54,24 +54,24 @@ func TestDefinitions(t *testing.T) {
 		t.Errorf("a definition's labels make %d series of istio_requests_total", n)
 	}
 
-	r := telemetry.Record{Start: start, Path: "/b", ResponseCode: 503} // beyond the bound: counted without labels
+	r := telemetry.Record{Start: testStartTime, Path: "/b", ResponseCode: 503} // beyond the bound: counted without labels
 	c.ObserveHTTP(&r)
-	if got = render(t, m); !strings.Contains(got, "istio_errors{} 1\n") {
+	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{} 1\n") {
 		t.Errorf("what does not fit is lost:\n%s", got)
 	}
 	now = now.Add(time.Hour)
 	session := c.OpenTCP(&telemetry.Record{Start: now})
-	if got = render(t, m); strings.Contains(got, "istio_errors{") {
+	if got = renderMetrics(t, m); strings.Contains(got, "istio_errors{") {
 		t.Errorf("a series is kept for ever, or a session counts before its end:\n%s", got)
 	}
 	session.Close(&telemetry.Record{Start: now})
-	if got = render(t, m); !strings.Contains(got, "istio_errors{") {
+	if got = renderMetrics(t, m); !strings.Contains(got, "istio_errors{") {
 		t.Errorf("a session does not count:\n%s", got)
 	}
 }
 
 // headerOf is a header block of one line without a name.
-type headerOf string
+type singleValueHeaders string
 
-func (h headerOf) Get(string) (string, bool)             { return "", false }
-func (h headerOf) Lines(yield func(string, string) bool) { yield("", string(h)) }
+func (h singleValueHeaders) Get(string) (string, bool)             { return "", false }
+func (h singleValueHeaders) Lines(yield func(string, string) bool) { yield("", string(h)) }

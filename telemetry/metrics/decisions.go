@@ -22,10 +22,10 @@ import (
 type Decisions struct {
 	now func() time.Time
 
-	mu       sync.Mutex
-	series   map[DecisionLabels]*decisions
-	overflow uint64
-	swept    time.Time
+	mu            sync.Mutex
+	series        map[DecisionLabels]*decisionSeries
+	overflowCount uint64
+	lastSweep     time.Time
 }
 
 // DecisionLabels are the labels of one series.
@@ -34,54 +34,54 @@ type DecisionLabels struct {
 	Allowed, DryRun bool
 }
 
-type decisions struct {
-	count  Counter
-	users  int       // sets of policies that count here
-	unused time.Time // since when there is none
+type decisionSeries struct {
+	count       Counter
+	refCount    int       // sets of policies that count here
+	unusedSince time.Time // since when there is none
 }
 
 const (
 	// MaxDecisions bounds the series: ten times what a large namespace has in policies.
 	MaxDecisions = 2000
 	// decisionsKept is how long a series outlives its policy: Prometheus looks back for 5 minutes.
-	decisionsKept = 10 * time.Minute
+	decisionRetention = 10 * time.Minute
 
-	otherPolicies = "other"
+	overflowPolicyLabel = "other"
 )
 
 // NewDecisions returns an empty registry. now is its clock.
 func NewDecisions(now func() time.Time) *Decisions {
-	return &Decisions{now: now, series: map[DecisionLabels]*decisions{}}
+	return &Decisions{now: now, series: map[DecisionLabels]*decisionSeries{}}
 }
 
 // Use returns the counters of some series, one for each. The caller counts on them as long as it likes, and then calls release once.
 func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.series) >= MaxDecisions && d.now().Sub(d.swept) >= time.Minute {
+	if len(d.series) >= MaxDecisions && d.now().Sub(d.lastSweep) >= time.Minute {
 		d.sweep() // not each time: it looks at everything
 	}
-	used := make([]*decisions, 0, len(labels))
+	used := make([]*decisionSeries, 0, len(labels))
 	for _, l := range labels {
 		s := d.series[l]
 		if s == nil && len(d.series) >= MaxDecisions {
-			d.overflow++
-			l.Policy = otherPolicies
+			d.overflowCount++
+			l.Policy = overflowPolicyLabel
 			s = d.series[l]
 		}
 		if s == nil {
-			s = &decisions{}
+			s = &decisionSeries{}
 			d.series[l] = s
 		}
-		s.users++
+		s.refCount++
 		used, counters = append(used, s), append(counters, &s.count)
 	}
 	return counters, func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
 		for _, s := range used {
-			if s.users--; s.users == 0 {
-				s.unused = d.now()
+			if s.refCount--; s.refCount == 0 {
+				s.unusedSince = d.now()
 			}
 		}
 	}
@@ -90,9 +90,9 @@ func (d *Decisions) Use(labels []DecisionLabels) (counters []*Counter, release f
 // sweep forgets the policies that have been gone for a while.
 func (d *Decisions) sweep() {
 	now := d.now()
-	d.swept = now
+	d.lastSweep = now
 	for l, s := range d.series {
-		if s.users == 0 && now.Sub(s.unused) >= decisionsKept {
+		if s.refCount == 0 && now.Sub(s.unusedSince) >= decisionRetention {
 			delete(d.series, l)
 		}
 	}
@@ -102,16 +102,16 @@ func (d *Decisions) sweep() {
 func (d *Decisions) All(yield func(DecisionLabels, uint64) bool) {
 	d.mu.Lock()
 	d.sweep()
-	type one struct {
+	type entry struct {
 		labels DecisionLabels
 		count  uint64
 	}
-	all := make([]one, 0, len(d.series))
+	all := make([]entry, 0, len(d.series))
 	for l, s := range d.series {
-		all = append(all, one{l, s.count.Value()})
+		all = append(all, entry{l, s.count.Value()})
 	}
 	d.mu.Unlock()
-	slices.SortFunc(all, func(a, b one) int {
+	slices.SortFunc(all, func(a, b entry) int {
 		return cmp.Or(cmp.Compare(a.labels.Policy, b.labels.Policy), cmp.Compare(a.labels.Action, b.labels.Action),
 			cmp.Compare(a.labels.Enforcement(), b.labels.Enforcement()), cmp.Compare(a.labels.Result(), b.labels.Result()))
 	})
@@ -141,17 +141,17 @@ func (l *DecisionLabels) Enforcement() string {
 // WritePrometheus writes the text format.
 func (d *Decisions) WritePrometheus(w io.Writer) error {
 	b := bufio.NewWriter(w)
-	e := emitter{b: b}
-	e.str("# TYPE waypoint_authz_decisions_total counter\n")
+	e := promWriter{w: b}
+	e.writeStrings("# TYPE waypoint_authz_decisions_total counter\n")
 	for l, n := range d.All {
-		e.str("waypoint_authz_decisions_total{", renderLabels([]labelAssignment{
+		e.writeStrings("waypoint_authz_decisions_total{", renderLabels([]labelPair{
 			{"policy", l.Policy}, {"action", l.Action}, {"result", l.Result()}, {"enforcement", l.Enforcement()}}), "} ")
-		e.line(n)
+		e.writeValueLine(n)
 	}
 	d.mu.Lock()
-	overflow := d.overflow
+	overflow := d.overflowCount
 	d.mu.Unlock()
-	e.str("# TYPE waypoint_authz_policies_overflow_total counter\nwaypoint_authz_policies_overflow_total ")
-	e.line(overflow)
+	e.writeStrings("# TYPE waypoint_authz_policies_overflow_total counter\nwaypoint_authz_policies_overflow_total ")
+	e.writeValueLine(overflow)
 	return b.Flush()
 }

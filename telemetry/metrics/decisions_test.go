@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func decisionsText(t *testing.T, d *Decisions) string {
+func renderDecisions(t *testing.T, d *Decisions) string {
 	t.Helper()
 	var b strings.Builder
 	if err := d.WritePrometheus(&b); err != nil {
@@ -16,7 +16,7 @@ func decisionsText(t *testing.T, d *Decisions) string {
 	return b.String()
 }
 
-func TestDecisions(t *testing.T) {
+func TestDecisionSeriesLifecycle(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	d := NewDecisions(func() time.Time { return now })
 	deny := DecisionLabels{Policy: "shop/no-admin", Action: "DENY"}
@@ -31,23 +31,23 @@ waypoint_authz_decisions_total{policy="shop/no-admin",action="DENY",result="deni
 # TYPE waypoint_authz_policies_overflow_total counter
 waypoint_authz_policies_overflow_total 0
 `
-	if got := decisionsText(t, d); got != want {
+	if got := renderDecisions(t, d); got != want {
 		t.Errorf("got\n%s", got)
 	}
 
 	// What is gone is shown until Prometheus has had it, and then no more.
 	release()
-	now = now.Add(decisionsKept)
-	if got := decisionsText(t, d); strings.Contains(got, "none") || !strings.Contains(got, `enforcement="enforced"} 4`) {
+	now = now.Add(decisionRetention)
+	if got := renderDecisions(t, d); strings.Contains(got, "none") || !strings.Contains(got, `enforcement="enforced"} 4`) {
 		t.Errorf("got\n%s", got)
 	}
 	releaseAgain()
-	now = now.Add(decisionsKept - time.Second)
-	if got := decisionsText(t, d); !strings.Contains(got, "no-admin") {
+	now = now.Add(decisionRetention - time.Second)
+	if got := renderDecisions(t, d); !strings.Contains(got, "no-admin") {
 		t.Errorf("got\n%s", got)
 	}
 	now = now.Add(time.Second)
-	if got := decisionsText(t, d); strings.Contains(got, "no-admin") {
+	if got := renderDecisions(t, d); strings.Contains(got, "no-admin") {
 		t.Errorf("got\n%s", got)
 	}
 }
@@ -59,7 +59,7 @@ func TestDecisionsAreBounded(t *testing.T) {
 		counters, _ := d.Use([]DecisionLabels{{Policy: fmt.Sprint("p", i), Action: "DENY"}})
 		counters[0].Inc()
 	}
-	text := decisionsText(t, d)
+	text := renderDecisions(t, d)
 	if n := strings.Count(text, "decisions_total{"); n != MaxDecisions+1 {
 		t.Errorf("%d series", n)
 	}

@@ -8,13 +8,13 @@ import (
 )
 
 const (
-	unknown = "unknown"
-	latest  = "latest"
+	unknownValue   = "unknown"
+	latestRevision = "latest"
 )
 
 // peerLabels are the labels of every standard metric: who called whom. Order and fallbacks are those of Istio's stats
 // filter with reporter SERVER_GATEWAY.
-func peerLabels(r *telemetry.Record, hostFallback bool) []labelAssignment {
+func peerLabels(r *telemetry.Record, hostFallback bool) []labelPair {
 	var none telemetry.Peer
 	src, dst := r.Source, r.Destination
 	if src == nil {
@@ -24,48 +24,48 @@ func peerLabels(r *telemetry.Record, hostFallback bool) []labelAssignment {
 		dst = &none
 	}
 	host, name, namespace := destinationService(r, hostFallback)
-	return []labelAssignment{
+	return []labelPair{
 		{"reporter", "waypoint"},
-		{"source_workload", or(src.Workload, unknown)},
-		{"source_canonical_service", or(src.CanonicalService, unknown)},
-		{"source_canonical_revision", or(src.CanonicalRevision, latest)},
+		{"source_workload", orDefault(src.Workload, unknownValue)},
+		{"source_canonical_service", orDefault(src.CanonicalService, unknownValue)},
+		{"source_canonical_revision", orDefault(src.CanonicalRevision, latestRevision)},
 		// The namespace in the certificate is proven, the one of workload discovery is looked up by address.
-		{"source_workload_namespace", or(or(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknown)},
-		{"source_principal", or(r.PeerPrincipal, unknown)},
-		{"source_app", or(src.App, unknown)},
-		{"source_version", or(src.Version, unknown)},
-		{"source_cluster", or(src.Cluster, unknown)},
-		{"destination_workload", or(dst.Workload, unknown)},
-		{"destination_workload_namespace", or(dst.Namespace, unknown)},
-		{"destination_principal", or(dst.Identity, unknown)},
-		{"destination_app", or(dst.App, unknown)},
-		{"destination_version", or(dst.Version, unknown)},
-		{"destination_service", or(host, unknown)},
-		{"destination_canonical_service", or(dst.CanonicalService, unknown)},
-		{"destination_canonical_revision", or(dst.CanonicalRevision, unknown)}, // not "latest": as Istio has it
-		{"destination_service_name", or(name, unknown)},
-		{"destination_service_namespace", or(namespace, unknown)},
-		{"destination_cluster", or(dst.Cluster, unknown)},
+		{"source_workload_namespace", orDefault(orDefault(spiffeNamespace(r.PeerPrincipal), src.Namespace), unknownValue)},
+		{"source_principal", orDefault(r.PeerPrincipal, unknownValue)},
+		{"source_app", orDefault(src.App, unknownValue)},
+		{"source_version", orDefault(src.Version, unknownValue)},
+		{"source_cluster", orDefault(src.Cluster, unknownValue)},
+		{"destination_workload", orDefault(dst.Workload, unknownValue)},
+		{"destination_workload_namespace", orDefault(dst.Namespace, unknownValue)},
+		{"destination_principal", orDefault(dst.Identity, unknownValue)},
+		{"destination_app", orDefault(dst.App, unknownValue)},
+		{"destination_version", orDefault(dst.Version, unknownValue)},
+		{"destination_service", orDefault(host, unknownValue)},
+		{"destination_canonical_service", orDefault(dst.CanonicalService, unknownValue)},
+		{"destination_canonical_revision", orDefault(dst.CanonicalRevision, unknownValue)}, // not "latest": as Istio has it
+		{"destination_service_name", orDefault(name, unknownValue)},
+		{"destination_service_namespace", orDefault(namespace, unknownValue)},
+		{"destination_cluster", orDefault(dst.Cluster, unknownValue)},
 	}
 }
 
 // httpLabels are what HTTP metrics have besides.
-func httpLabels(r *telemetry.Record) []labelAssignment {
+func httpLabels(r *telemetry.Record) []labelPair {
 	protocol, status := "http", ""
 	if r.GRPC {
-		protocol, status = "grpc", grpcStatus(r)
+		protocol, status = "grpc", grpcStatusLabel(r)
 	}
-	return []labelAssignment{
+	return []labelPair{
 		{"request_protocol", protocol},
 		{"response_code", strconv.Itoa(r.ResponseCode)},
 		{"grpc_response_status", status},
 		{"response_flags", r.Flags.String()},
-		{"connection_security_policy", securityPolicy(r)},
+		{"connection_security_policy", securityPolicyLabel(r)},
 	}
 }
 
 // standard are the names of all labels above.
-var standard = func() map[string]bool {
+var standardLabelNames = func() map[string]bool {
 	names := map[string]bool{}
 	for _, l := range append(peerLabels(&telemetry.Record{}, false), httpLabels(&telemetry.Record{})...) {
 		names[l.name] = true
@@ -74,14 +74,14 @@ var standard = func() map[string]bool {
 }()
 
 // lastGRPC is the last code that gRPC defines: UNAUTHENTICATED.
-const lastGRPC = 16
+const maxGRPCCode = 16
 
 // grpcStatus is the answer's grpc-status. As in Envoy an answer without one has the code that its HTTP status maps to, one that gRPC
 // does not define is -1, and only a request without any answer has none.
-func grpcStatus(r *telemetry.Record) string {
+func grpcStatusLabel(r *telemetry.Record) string {
 	code, ok := r.GRPCStatus.Code()
 	switch {
-	case r.GRPCStatus == telemetry.MalformedGRPC || code > lastGRPC:
+	case r.GRPCStatus == telemetry.MalformedGRPC || code > maxGRPCCode:
 		return "-1"
 	case ok:
 		return strconv.Itoa(code)
@@ -92,15 +92,15 @@ func grpcStatus(r *telemetry.Record) string {
 }
 
 // tcpLabels are what TCP metrics have besides.
-func tcpLabels(r *telemetry.Record) []labelAssignment {
-	return []labelAssignment{
+func tcpLabels(r *telemetry.Record) []labelPair {
+	return []labelPair{
 		{"request_protocol", "tcp"},
 		{"response_flags", r.Flags.String()},
-		{"connection_security_policy", securityPolicy(r)},
+		{"connection_security_policy", securityPolicyLabel(r)},
 	}
 }
 
-func securityPolicy(r *telemetry.Record) string {
+func securityPolicyLabel(r *telemetry.Record) string {
 	if r.PeerPrincipal != "" && r.LocalPrincipal != "" {
 		return "mutual_tls"
 	}
@@ -150,7 +150,7 @@ func spiffeNamespace(principal string) string {
 	return ns
 }
 
-func or(s, fallback string) string {
+func orDefault(s, fallback string) string {
 	if s != "" {
 		return s
 	}

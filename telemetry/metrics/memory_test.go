@@ -33,9 +33,9 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 		principals[i] = p.Identity
 	}
 	m := NewMesh(MeshOptions{Now: time.Now})
-	c := chain(t, m, waypointCfg)
+	c := mustNewChain(t, m, waypointStatsConfig)
 	debug.FreeOSMemory()
-	before := anonymous(t)
+	before := anonymousRSS(t)
 	for i := range combinations {
 		r := httpRecord()
 		r.Start = time.Now()
@@ -43,15 +43,15 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 		r.Destination = peers[(i+i/7)%len(peers)]
 		c.ObserveHTTP(&r)
 	}
-	filled := anonymous(t)
-	text := &counting{w: io.Discard} // compressing it takes a megabyte more, and seconds
+	filled := anonymousRSS(t)
+	text := &countingWriter{w: io.Discard} // compressing it takes a megabyte more, and seconds
 	if err := m.WritePrometheus(text); err != nil {
 		t.Fatal(err)
 	}
-	scraped := anonymous(t)
+	scraped := anonymousRSS(t)
 	runtime.GC()
-	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, mb(filled-before), mb(text.n), mb(scraped-before))
-	if n := strings.Count(head(t, m), "\n"); n == 0 || len(m.byLabels) != combinations {
+	t.Logf("%d label sets: %.1f MB, after a scrape of %.0f MB of text %.1f MB", combinations, megabytes(filled-before), megabytes(text.n), megabytes(scraped-before))
+	if n := strings.Count(scrapePrefix(t, m), "\n"); n == 0 || len(m.byLabels) != combinations {
 		t.Fatalf("%d label sets are there", len(m.byLabels))
 	}
 	if scraped-before > limit {
@@ -61,7 +61,7 @@ func TestMemoryOfTenThousandSeries(t *testing.T) {
 }
 
 // head is the beginning of what a scrape gives.
-func head(t *testing.T, m *Mesh) string {
+func scrapePrefix(t *testing.T, m *Mesh) string {
 	t.Helper()
 	r, w := io.Pipe()
 	written := make(chan struct{})
@@ -79,17 +79,17 @@ func head(t *testing.T, m *Mesh) string {
 	return string(b[:n])
 }
 
-type counting struct {
+type countingWriter struct {
 	w io.Writer
 	n int
 }
 
-func (c *counting) Write(b []byte) (int, error) { c.n += len(b); return c.w.Write(b) }
+func (c *countingWriter) Write(b []byte) (int, error) { c.n += len(b); return c.w.Write(b) }
 
-func mb(n int) float64 { return float64(n) / 1e6 }
+func megabytes(n int) float64 { return float64(n) / 1e6 }
 
 // anonymous is the process's anonymous resident memory, in bytes; outside of Linux, what the Go runtime holds.
-func anonymous(t *testing.T) int {
+func anonymousRSS(t *testing.T) int {
 	t.Helper()
 	b, err := os.ReadFile("/proc/self/status")
 	if err != nil {

@@ -18,37 +18,37 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+var updateGolden = flag.Bool("update", false, "rewrite the golden files")
 
 var (
-	productpage = &telemetry.Peer{Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1", App: "productpage", Version: "v1", Cluster: "Kubernetes"}
-	reviews     = &telemetry.Peer{Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews", CanonicalRevision: "v1", App: "reviews", Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/default/sa/reviews"}
-	reviewsSvc  = &telemetry.Service{Host: "reviews.default.svc.cluster.local", Name: "reviews", Namespace: "default"}
-	start       = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
-	waypointCfg = &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY}
+	productpagePeer     = &telemetry.Peer{Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1", App: "productpage", Version: "v1", Cluster: "Kubernetes"}
+	reviewsPeer         = &telemetry.Peer{Workload: "reviews-v1", Namespace: "default", CanonicalService: "reviews", CanonicalRevision: "v1", App: "reviews", Version: "v1", Cluster: "Kubernetes", Identity: "spiffe://cluster.local/ns/default/sa/reviews"}
+	reviewsService      = &telemetry.Service{Host: "reviews.default.svc.cluster.local", Name: "reviews", Namespace: "default"}
+	testStartTime       = time.Date(2026, 11, 23, 12, 0, 0, 0, time.UTC)
+	waypointStatsConfig = &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY}
 )
 
 func httpRecord() telemetry.Record {
 	return telemetry.Record{
-		Start: start, Duration: telemetry.Took(12 * time.Millisecond), Protocol: telemetry.HTTP11, ResponseCode: 200,
-		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpage, Destination: reviews, Service: reviewsSvc,
+		Start: testStartTime, Duration: telemetry.Took(12 * time.Millisecond), Protocol: telemetry.HTTP11, ResponseCode: 200,
+		WireBytesReceived: 180, WireBytesSent: 1200, Source: productpagePeer, Destination: reviewsPeer, Service: reviewsService,
 		UpstreamCluster: "inbound-vip|9080|http|reviews.default.svc.cluster.local",
 		PeerPrincipal:   "spiffe://cluster.local/ns/frontend/sa/productpage", LocalPrincipal: "spiffe://cluster.local/ns/default/sa/waypoint",
 	}
 }
 
-func at(t time.Time) func() time.Time { return func() time.Time { return t } }
+func fixedClock(t time.Time) func() time.Time { return func() time.Time { return t } }
 
-func chain(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain {
+func mustNewChain(t *testing.T, m *Mesh, c *stats.PluginConfig) *Chain {
 	t.Helper()
-	ch, unhonoured := m.Chain(c)
-	if len(unhonoured) > 0 {
-		t.Fatalf("not honoured: %q", unhonoured)
+	ch, unsupported := m.Chain(c)
+	if len(unsupported) > 0 {
+		t.Fatalf("not honoured: %q", unsupported)
 	}
 	return ch
 }
 
-func render(t *testing.T, m *Mesh) string {
+func renderMetrics(t *testing.T, m *Mesh) string {
 	t.Helper()
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil {
@@ -59,9 +59,9 @@ func render(t *testing.T, m *Mesh) string {
 
 // The whole output for one request of each kind and one connection. A renamed metric or label changes the file, and with it
 // every dashboard of every user: do not update it without need.
-func TestGolden(t *testing.T) {
-	m := NewMesh(MeshOptions{Version: "1.31.4", Now: at(start)})
-	c := chain(t, m, waypointCfg)
+func TestMetricsMatchGoldenFile(t *testing.T) {
+	m := NewMesh(MeshOptions{Version: "1.31.4", Now: fixedClock(testStartTime)})
+	c := mustNewChain(t, m, waypointStatsConfig)
 
 	r := httpRecord()
 	c.ObserveHTTP(&r)
@@ -79,7 +79,7 @@ func TestGolden(t *testing.T) {
 	c.ObserveMessages(&r, "", 2, 5)
 	c.ObserveHTTP(&r)
 
-	r = telemetry.Record{Start: start} // nothing known: plain text client, no route, client gone
+	r = telemetry.Record{Start: testStartTime} // nothing known: plain text client, no route, client gone
 	c.ObserveHTTP(&r)
 
 	r = httpRecord()
@@ -91,9 +91,9 @@ func TestGolden(t *testing.T) {
 	conn.Close(&r)
 	conn.Close(&r) // once only
 
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	const file = "testdata/istio.txt"
-	if *update {
+	if *updateGolden {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -109,7 +109,7 @@ func TestGolden(t *testing.T) {
 
 // Names and labels are those of the Istio waypoint, spelled out here apart from the code and the golden file, and the text
 // is what a Prometheus parser accepts.
-func TestNamesAndLabels(t *testing.T) {
+func TestMetricNamesAndLabelsMatchIstio(t *testing.T) {
 	peers := "reporter source_workload source_canonical_service source_canonical_revision source_workload_namespace source_principal source_app source_version source_cluster " +
 		"destination_workload destination_workload_namespace destination_principal destination_app destination_version destination_service destination_canonical_service " +
 		"destination_canonical_revision destination_service_name destination_service_namespace destination_cluster"
@@ -151,7 +151,7 @@ func TestNamesAndLabels(t *testing.T) {
 
 func BenchmarkObserveHTTP(b *testing.B) {
 	m := NewMesh(MeshOptions{})
-	c, _ := m.Chain(waypointCfg)
+	c, _ := m.Chain(waypointStatsConfig)
 	r := httpRecord()
 	b.ReportAllocs()
 	for b.Loop() {
@@ -161,7 +161,7 @@ func BenchmarkObserveHTTP(b *testing.B) {
 
 func BenchmarkObserveHTTPParallel(b *testing.B) {
 	m := NewMesh(MeshOptions{})
-	c, _ := m.Chain(waypointCfg)
+	c, _ := m.Chain(waypointStatsConfig)
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		r := httpRecord()
@@ -172,7 +172,7 @@ func BenchmarkObserveHTTPParallel(b *testing.B) {
 }
 
 func TestSteadyStateDoesNotAllocate(t *testing.T) {
-	c := chain(t, NewMesh(MeshOptions{}), waypointCfg)
+	c := mustNewChain(t, NewMesh(MeshOptions{}), waypointStatsConfig)
 	r := httpRecord()
 	r.Flags = telemetry.FlagsOf(telemetry.FlagUpstreamConnectionFailure, telemetry.FlagUpstreamRetryLimitExceeded)
 	c.ObserveHTTP(&r)
@@ -189,24 +189,24 @@ func TestSteadyStateDoesNotAllocate(t *testing.T) {
 
 // A peer that is described anew (another pointer, the same values) stays in its series.
 func TestEqualPeersShareASeries(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
-	c := chain(t, m, waypointCfg)
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
+	c := mustNewChain(t, m, waypointStatsConfig)
 	for range 3 {
 		r := httpRecord()
-		again := *productpage
+		again := *productpagePeer
 		r.Source = &again
 		c.ObserveHTTP(&r)
 	}
-	if got := render(t, m); strings.Count(got, "istio_requests_total{") != 1 || !strings.Contains(got, "mutual_tls\"} 3\n") {
+	if got := renderMetrics(t, m); strings.Count(got, "istio_requests_total{") != 1 || !strings.Contains(got, "mutual_tls\"} 3\n") {
 		t.Errorf("not one series with 3 requests:\n%s", got)
 	}
 }
 
 // Idle series vanish; used ones, and those of open connections, stay with their counts.
-func TestExpiry(t *testing.T) {
-	now := start
+func TestIdleSeriesExpire(t *testing.T) {
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := chain(t, m, waypointCfg)
+	c := mustNewChain(t, m, waypointStatsConfig)
 	gone, kept := httpRecord(), httpRecord()
 	gone.ResponseCode = 404
 	c.ObserveHTTP(&gone)
@@ -217,9 +217,9 @@ func TestExpiry(t *testing.T) {
 		now = now.Add(time.Minute)
 		kept.Start = now
 		c.ObserveHTTP(&kept)
-		_ = render(t, m)
+		_ = renderMetrics(t, m)
 	}
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	if strings.Contains(got, `response_code="404"`) {
 		t.Error("the idle series is still there")
 	}
@@ -231,29 +231,29 @@ func TestExpiry(t *testing.T) {
 	}
 	conn.Close(&open)
 	now = now.Add(12 * time.Minute)
-	if got = render(t, m); strings.Contains(got, "istio_requests_total") || strings.Contains(got, "istio_tcp") {
+	if got = renderMetrics(t, m); strings.Contains(got, "istio_requests_total") || strings.Contains(got, "istio_tcp") {
 		t.Errorf("idle series are still there:\n%s", got)
 	}
 	now = now.Add(time.Minute)
 	kept.Start = now
 	c.ObserveHTTP(&kept)
-	if got = render(t, m); !strings.Contains(got, `mutual_tls"} 1`) {
+	if got = renderMetrics(t, m); !strings.Contains(got, `mutual_tls"} 1`) {
 		t.Errorf("a series that comes back does not start anew:\n%s", got)
 	}
 }
 
 // Beyond the cap requests are still counted, in a series without peers, and the overflow shows.
-func TestCardinalityCap(t *testing.T) {
+func TestSeriesBeyondLimitOverflow(t *testing.T) {
 	var log strings.Builder
-	m := NewMesh(MeshOptions{Now: at(start), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	c := chain(t, m, waypointCfg)
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), MaxSeries: 3, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	c := mustNewChain(t, m, waypointStatsConfig)
 	for i := range 10 {
 		r := httpRecord()
 		r.PeerPrincipal = fmt.Sprintf("spiffe://cluster.local/ns/x/sa/%d", i)
 		c.ObserveHTTP(&r)
 		c.ObserveHTTP(&r)
 	}
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	if n := strings.Count(got, "istio_requests_total{"); n != 4 {
 		t.Errorf("%d series, want 3 and the overflow", n)
 	}
@@ -273,9 +273,9 @@ func TestCardinalityCap(t *testing.T) {
 }
 
 // Configured differences: drop, removed tags, constant dimensions; and what is not honoured is named.
-func TestPolicy(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
-	c, unhonoured := m.Chain(&stats.PluginConfig{
+func TestMetricOverrides(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
+	c, unsupported := m.Chain(&stats.PluginConfig{
 		DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, TcpReportingDuration: durationpb.New(7 * time.Second),
 		Metrics: []*stats.MetricConfig{
 			{Name: "request_bytes", Drop: true},
@@ -288,7 +288,7 @@ func TestPolicy(t *testing.T) {
 	c.ObserveHTTP(&r)
 	r.Source = &telemetry.Peer{Workload: "productpage-v1", Namespace: "default", CanonicalService: "productpage", CanonicalRevision: "v1", App: "other", Version: "v1"}
 	c.ObserveHTTP(&r) // differs only in labels that requests_total does not show
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	if strings.Contains(got, "istio_request_bytes") || !strings.Contains(got, "istio_response_bytes") {
 		t.Errorf("drop acts on the wrong metrics")
 	}
@@ -299,10 +299,10 @@ func TestPolicy(t *testing.T) {
 	if c.ReportingInterval() != 7*time.Second {
 		t.Errorf("interval is %v", c.ReportingInterval())
 	}
-	all := strings.Join(unhonoured, "\n")
+	all := strings.Join(unsupported, "\n")
 	for _, name := range []string{"metrics[requests_total].dimensions[path]", "metrics[response_bytes].match", "metrics[no_such]"} {
 		if !strings.Contains(all, name) {
-			t.Errorf("%s is not reported; reported is %q", name, unhonoured)
+			t.Errorf("%s is not reported; reported is %q", name, unsupported)
 		}
 	}
 	if _, un := m.Chain(&stats.PluginConfig{}); len(un) != 1 || !strings.Contains(un[0], "reporter") {
@@ -311,19 +311,19 @@ func TestPolicy(t *testing.T) {
 }
 
 // Configurations that only look alike have series of their own.
-func TestPoliciesThatLookAlike(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
+func TestSimilarConfigsAreNotMerged(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	r := httpRecord()
 	for _, labels := range []map[string]string{{"x": "'1 -1} {y 2'"}, {"x": "'1'", "y": "'2'"}} {
-		chain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}}}).ObserveHTTP(&r)
+		mustNewChain(t, m, &stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{{Dimensions: labels}}}).ObserveHTTP(&r)
 	}
-	if got := render(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
+	if got := renderMetrics(t, m); !strings.Contains(got, `,x="1",y="2"} 1`) {
 		t.Errorf("the labels of one are on the other's requests:\n%s", got)
 	}
 }
 
 // Destinations without a service of the control plane's.
-func TestDestinationService(t *testing.T) {
+func TestDestinationServiceFallbacks(t *testing.T) {
 	for _, c := range []struct {
 		r         telemetry.Record
 		fallback  bool
@@ -343,32 +343,32 @@ func TestDestinationService(t *testing.T) {
 }
 
 // A request may put what it found into its shard long after that has been swept away. The next one counts in a series that is shown.
-func TestLateFind(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
-	c := chain(t, m, waypointCfg)
+func TestStaleLastHitIsIgnored(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
+	c := mustNewChain(t, m, waypointStatsConfig)
 	r := httpRecord()
 	c.ObserveHTTP(&r) // makes the series
 	c.ObserveHTTP(&r) // finds it
 	i := 0
-	for m.shards[i].last.Load() == nil {
+	for m.shards[i].lastHit.Load() == nil {
 		i++
 	}
-	in, found := &m.shards[i], m.shards[i].last.Load()
-	m.sweepLocked(start.Add(time.Hour), crowded)
-	if in.last.Load() != nil || len(m.byLabels) != 0 {
+	in, found := &m.shards[i], m.shards[i].lastHit.Load()
+	m.sweepLocked(testStartTime.Add(time.Hour), shortIdleTimeout)
+	if in.lastHit.Load() != nil || len(m.byLabels) != 0 {
 		t.Fatal("an idle series is kept")
 	}
-	in.last.Store(found)
+	in.lastHit.Store(found)
 	c.ObserveHTTP(&r)
-	if got := render(t, m); !strings.Contains(got, "} 1\n") || len(m.byLabels) != 1 {
+	if got := renderMetrics(t, m); !strings.Contains(got, "} 1\n") || len(m.byLabels) != 1 {
 		t.Errorf("%d series:\n%s", len(m.byLabels), got)
 	}
 }
 
 // Observing, scraping and sweeping at once loses nothing.
-func TestConcurrent(t *testing.T) {
+func TestConcurrentSweepLosesNoCounts(t *testing.T) {
 	m := NewMesh(MeshOptions{})
-	c := chain(t, m, waypointCfg)
+	c := mustNewChain(t, m, waypointStatsConfig)
 	const workers, each = 8, 2000
 	var wg sync.WaitGroup
 	for w := range workers {
@@ -382,9 +382,9 @@ func TestConcurrent(t *testing.T) {
 		})
 	}
 	for range 20 {
-		_ = render(t, m)
+		_ = renderMetrics(t, m)
 		m.mu.Lock()
-		m.sweepLocked(time.Now(), crowded)
+		m.sweepLocked(time.Now(), shortIdleTimeout)
 		m.mu.Unlock()
 	}
 	wg.Wait()
@@ -399,7 +399,7 @@ func TestConcurrent(t *testing.T) {
 
 // The label grpc_response_status as Envoy finds it: trailers and heads give a number, and an answer without one has what its HTTP status
 // maps to.
-func TestGRPCStatus(t *testing.T) {
+func TestGRPCResponseStatusLabel(t *testing.T) {
 	for _, c := range []struct {
 		grpc   bool
 		status telemetry.GRPCStatus
@@ -411,25 +411,25 @@ func TestGRPCStatus(t *testing.T) {
 		{false, telemetry.GRPC(5), 200, ""},
 	} {
 		r := telemetry.Record{GRPC: c.grpc, GRPCStatus: c.status, ResponseCode: c.code}
-		if got := httpLabels(&r)[2]; got != (labelAssignment{"grpc_response_status", c.want}) {
+		if got := httpLabels(&r)[2]; got != (labelPair{"grpc_response_status", c.want}) {
 			t.Errorf("%+v: %v", c, got)
 		}
 	}
 }
 
 // What a later override says of a label replaces what an earlier one said, and names are made such that Prometheus takes them.
-func TestOverridesInOrder(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
-	c, unhonoured := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
+func TestLaterOverrideWins(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
+	c, unsupported := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
 		{TagsToRemove: []string{"source_app", "reporter"}, Dimensions: map[string]string{"mine": "'1'", "x-a.b": "'2'", "1st": "'3'", "le": "'4'", "__name__": "'5'"}},
 		{Name: "requests_total", TagsToRemove: []string{"mine"}, Dimensions: map[string]string{"source_app": "'back'", "x_a_b": "'6'", "source-version": "'7'"}},
 	}})
-	if len(unhonoured) != 2 || !strings.Contains(unhonoured[0]+unhonoured[1], "[__name__]") || !strings.Contains(unhonoured[0]+unhonoured[1], "[le]") {
-		t.Errorf("reported %q", unhonoured)
+	if len(unsupported) != 2 || !strings.Contains(unsupported[0]+unsupported[1], "[__name__]") || !strings.Contains(unsupported[0]+unsupported[1], "[le]") {
+		t.Errorf("reported %q", unsupported)
 	}
 	r := httpRecord()
 	c.ObserveHTTP(&r)
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	if _, err := parser.TextToMetricFamilies(strings.NewReader(got)); err != nil {
 		t.Error(err)
@@ -444,14 +444,14 @@ func TestOverridesInOrder(t *testing.T) {
 	}
 }
 
-func TestBuckets(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start), Buckets: map[string][]float64{
+func TestCustomHistogramBuckets(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), Buckets: map[string][]float64{
 		"istiocustom.istio_request_duration": {20, 10}, "istiocustom.istio_res": {1}, "istiocustom.istio_response_bytes": {2}, "istio_request_bytes": {3},
 	}})
-	c := chain(t, m, waypointCfg)
+	c := mustNewChain(t, m, waypointStatsConfig)
 	r := httpRecord()
 	c.ObserveHTTP(&r)
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	for _, want := range []string{`le="10"} 0`, `le="20"} 1`, `le="+Inf"} 1`, `le="1"} 0`} {
 		if !strings.Contains(got, want) {
 			t.Errorf("%s is missing", want)
@@ -463,13 +463,13 @@ func TestBuckets(t *testing.T) {
 }
 
 // Label values are hostile: quotes, line breaks, bytes that are not UTF-8. The scrape stays readable.
-func TestHostileLabels(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
+func TestLabelValuesAreEscaped(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	c, _ := m.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY}) // the Host header may become a label
-	r := telemetry.Record{Start: start, Authority: "a\"b\\c\nd\xff}"}
+	r := telemetry.Record{Start: testStartTime, Authority: "a\"b\\c\nd\xff}"}
 	c.ObserveHTTP(&r)
 	parser := expfmt.NewTextParser(model.LegacyValidation)
-	families, err := parser.TextToMetricFamilies(strings.NewReader(render(t, m)))
+	families, err := parser.TextToMetricFamilies(strings.NewReader(renderMetrics(t, m)))
 	if err != nil {
 		t.Fatal(err)
 	}

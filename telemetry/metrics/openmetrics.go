@@ -9,7 +9,7 @@ import (
 )
 
 // openMetricsType is the version that Prometheus asks for.
-const openMetricsType = "application/openmetrics-text; version=1.0.0; charset=utf-8"
+const openMetricsContentType = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 
 // wantsOpenMetrics tells whether a scraper would rather have OpenMetrics, as Prometheus would, unless it is told otherwise.
 func wantsOpenMetrics(h http.Header) bool {
@@ -23,30 +23,30 @@ func wantsOpenMetrics(h http.Header) bool {
 // OpenMetrics 1.0 wants the names of counters to end in _total. Those of Envoy do not, and dashboards know them so. They are counters all the same: Prometheus and
 // the OpenTelemetry collector, which scrapes with Prometheus's code, take them for that, where one of an unknown type would arrive as a gauge. One that would share
 // its family's name with a gauge, as go_memstats_alloc_bytes_total would, keeps _total in it.
-type openMetrics struct {
-	w    io.Writer
-	said map[string]bool // families that are there
-	rest []byte          // of a line that has not ended yet
-	help []byte          // of the family to come, whose type is not known yet
-	out  []byte
+type openMetricsWriter struct {
+	w            io.Writer
+	seenFamilies map[string]bool // families that are there
+	partialLine  []byte          // of a line that has not ended yet
+	pendingHelp  []byte          // of the family to come, whose type is not known yet
+	out          []byte
 }
 
 // Write takes part of the text.
-func (o *openMetrics) Write(b []byte) (int, error) {
+func (o *openMetricsWriter) Write(b []byte) (int, error) {
 	text := b
-	if len(o.rest) > 0 {
-		o.rest = append(o.rest, b...)
-		text = o.rest
+	if len(o.partialLine) > 0 {
+		o.partialLine = append(o.partialLine, b...)
+		text = o.partialLine
 	}
 	for {
 		i := bytes.IndexByte(text, '\n')
 		if i < 0 {
 			break
 		}
-		o.line(text[:i+1])
+		o.convertLine(text[:i+1])
 		text = text[i+1:]
 	}
-	o.rest = append(o.rest[:0], text...)
+	o.partialLine = append(o.partialLine[:0], text...)
 	_, err := o.w.Write(o.out)
 	o.out = o.out[:0]
 	if err != nil {
@@ -56,38 +56,38 @@ func (o *openMetrics) Write(b []byte) (int, error) {
 }
 
 // end ends the exposition.
-func (o *openMetrics) end() {
+func (o *openMetricsWriter) writeEOF() {
 	_, _ = io.WriteString(o.w, "# EOF\n") // fails only if the scraper has gone
 }
 
-func (o *openMetrics) line(line []byte) {
+func (o *openMetricsWriter) convertLine(line []byte) {
 	switch {
 	case bytes.HasPrefix(line, []byte("# HELP ")):
-		o.help = append(o.help[:0], line...)
+		o.pendingHelp = append(o.pendingHelp[:0], line...)
 	case bytes.HasPrefix(line, []byte("# TYPE ")):
-		o.family(bytes.TrimSpace(line[len("# TYPE "):]))
+		o.writeFamilyHeader(bytes.TrimSpace(line[len("# TYPE "):]))
 	case len(line) > 1 && line[0] != '#':
 		o.out = append(o.out, line...)
 	}
 }
 
 // family writes a family's type, and its help, which is quoted otherwise than in the text format.
-func (o *openMetrics) family(declared []byte) {
+func (o *openMetricsWriter) writeFamilyHeader(declared []byte) {
 	name, kind, _ := bytes.Cut(declared, []byte(" "))
 	written := name
 	switch string(kind) {
 	case "counter":
-		if short, ok := bytes.CutSuffix(name, []byte("_total")); ok && !o.said[string(short)] {
+		if short, ok := bytes.CutSuffix(name, []byte("_total")); ok && !o.seenFamilies[string(short)] {
 			written = short
 		}
 	case "untyped":
 		kind = []byte("unknown")
 	}
-	o.said[string(written)] = true
-	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.help, []byte("\n")), append(append([]byte("# HELP "), name...), ' ')); ok {
+	o.seenFamilies[string(written)] = true
+	if help, ok := bytes.CutPrefix(bytes.TrimSuffix(o.pendingHelp, []byte("\n")), append(append([]byte("# HELP "), name...), ' ')); ok {
 		o.out = append(append(append(o.out, "# HELP "...), written...), ' ')
 		o.out = append(append(o.out, bytes.ReplaceAll(help, []byte(`"`), []byte(`\"`))...), '\n')
 	}
-	o.help = o.help[:0]
+	o.pendingHelp = o.pendingHelp[:0]
 	o.out = append(append(append(append(append(o.out, "# TYPE "...), written...), ' '), kind...), '\n')
 }

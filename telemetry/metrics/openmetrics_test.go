@@ -14,10 +14,10 @@ import (
 )
 
 // prometheusAccepts is what a Prometheus with default settings sends.
-const prometheusAccepts = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
+const prometheusAcceptHeader = "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5," +
 	"text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2"
 
-func scrapeAs(t *testing.T, h http.Handler, accept string) (contentType, body string) {
+func scrapeWithAccept(t *testing.T, h http.Handler, accept string) (contentType, body string) {
 	t.Helper()
 	req := httptest.NewRequest(http.MethodGet, "/stats/prometheus", nil)
 	req.Header.Set("Accept", accept)
@@ -27,9 +27,9 @@ func scrapeAs(t *testing.T, h http.Handler, accept string) (contentType, body st
 }
 
 // A bucket of durations leads to the trace of a request that was sampled; of others, and in the text format, there is nothing.
-func TestExemplars(t *testing.T) {
-	r := NewRegistry(MeshOptions{Now: at(start)}, nil)
-	c := chain(t, r.Mesh, waypointCfg)
+func TestExemplarsLinkToSampledTraces(t *testing.T) {
+	r := NewRegistry(MeshOptions{Now: fixedClock(testStartTime)}, nil)
+	c := mustNewChain(t, r.Mesh, waypointStatsConfig)
 	observe := func(d time.Duration, trace string, sampled bool) {
 		x := httpRecord()
 		x.Duration, x.TraceID, x.Sampled = telemetry.Took(d), trace, sampled
@@ -40,7 +40,7 @@ func TestExemplars(t *testing.T) {
 	observe(80*time.Millisecond, "cccc", false)
 	observe(2*time.Hour, "dddd", true)
 
-	kind, text := scrapeAs(t, r.ProxyHandler(), prometheusAccepts)
+	kind, text := scrapeWithAccept(t, r.ProxyHandler(), prometheusAcceptHeader)
 	if kind != "application/openmetrics-text; version=1.0.0; charset=utf-8" || !strings.HasSuffix(text, "\n# EOF\n") || strings.Count(text, "# EOF") != 1 {
 		t.Errorf("%s, end %q", kind, text[max(len(text)-40, 0):])
 	}
@@ -53,8 +53,8 @@ func TestExemplars(t *testing.T) {
 		}
 	}
 	want := []string{
-		`istio_request_duration_milliseconds_bucket 25"} 2 {trace_id="bbbb"} 20 ` + unix(20*time.Millisecond),
-		`istio_request_duration_milliseconds_bucket +Inf"} 4 {trace_id="dddd"} 7200000 ` + unix(2*time.Hour),
+		`istio_request_duration_milliseconds_bucket 25"} 2 {trace_id="bbbb"} 20 ` + exemplarTimestamp(20*time.Millisecond),
+		`istio_request_duration_milliseconds_bucket +Inf"} 4 {trace_id="dddd"} 7200000 ` + exemplarTimestamp(2*time.Hour),
 	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("exemplars\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
@@ -62,31 +62,31 @@ func TestExemplars(t *testing.T) {
 
 	for accept, open := range map[string]bool{
 		"": false, "*/*": false, "text/plain": false, "text/html,*/*;q=0.8": false, "text/plain;version=0.0.4;q=0.5,application/openmetrics-text;q=0.4": false,
-		"application/openmetrics-text": true, prometheusAccepts: true,
+		"application/openmetrics-text": true, prometheusAcceptHeader: true,
 		// with native histograms on: we have no protobuf
-		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," + prometheusAccepts: true,
+		"application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.7," + prometheusAcceptHeader: true,
 	} {
-		if kind, _ := scrapeAs(t, r.ProxyHandler(), accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
+		if kind, _ := scrapeWithAccept(t, r.ProxyHandler(), accept); strings.HasPrefix(kind, "application/openmetrics-text") != open {
 			t.Errorf("%q is answered with %s", accept, kind)
 		}
 	}
-	kind, text = scrapeAs(t, r.ProxyHandler(), "text/plain")
+	kind, text = scrapeWithAccept(t, r.ProxyHandler(), "text/plain")
 	if kind != "text/plain; version=0.0.4; charset=utf-8" || strings.Contains(text, "trace_id") || strings.Contains(text, "EOF") {
 		t.Errorf("the text format is not as it was: %s", kind)
 	}
 }
 
-func unix(after time.Duration) string {
-	return fmt.Sprintf("%.3f", float64(start.Add(after).UnixMilli())/1000)
+func exemplarTimestamp(after time.Duration) string {
+	return fmt.Sprintf("%.3f", float64(testStartTime.Add(after).UnixMilli())/1000)
 }
 
 // Names stay as they are in the text format, whatever a counter is called.
-func TestOpenMetricsNames(t *testing.T) {
+func TestOpenMetricsKeepsSampleNames(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
 	r.Proxy.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "waypoint_things_total", Help: `Things, "quoted".`}),
 		prometheus.NewGauge(prometheus.GaugeOpts{Name: "waypoint_size", Help: "Size."}))
-	_, text := scrapeAs(t, r.MergedHandler(), prometheusAccepts)
+	_, text := scrapeWithAccept(t, r.MergedHandler(), prometheusAcceptHeader)
 	for _, want := range []string{
 		"# TYPE envoy_cluster_manager_cds_update_success counter\nenvoy_cluster_manager_cds_update_success{} 1\n",
 		"# HELP waypoint_things Things, \\\"quoted\\\".\n# TYPE waypoint_things counter\nwaypoint_things_total 0\n",
@@ -100,8 +100,8 @@ func TestOpenMetricsNames(t *testing.T) {
 }
 
 // No family is there twice: strict parsers refuse such an answer.
-func TestOpenMetricsFamilies(t *testing.T) {
-	_, text := scrapeAs(t, NewRegistry(MeshOptions{}, nil).MergedHandler(), prometheusAccepts)
+func TestOpenMetricsFamiliesAreUnique(t *testing.T) {
+	_, text := scrapeWithAccept(t, NewRegistry(MeshOptions{}, nil).MergedHandler(), prometheusAcceptHeader)
 	families := map[string]bool{}
 	for line := range strings.Lines(text) {
 		if declared, ok := strings.CutPrefix(line, "# TYPE "); ok {
@@ -119,22 +119,22 @@ func TestOpenMetricsFamilies(t *testing.T) {
 
 // Exemplars do not grow without bound, and go with their series.
 func TestExemplarsAreBounded(t *testing.T) {
-	now := start
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := chain(t, m, waypointCfg)
+	c := mustNewChain(t, m, waypointStatsConfig)
 	for i := range 600 {
-		for _, d := range envoyBounds {
+		for _, d := range defaultBucketBounds {
 			x := httpRecord()
 			x.ResponseCode, x.TraceID, x.Sampled, x.Duration = i, "aaaa", true, telemetry.Took(time.Duration(d*float64(time.Millisecond)))
 			c.ObserveHTTP(&x)
 		}
 	}
-	if n := m.exemplars.Load(); n != maxExemplars {
+	if n := m.exemplarCount.Load(); n != maxExemplars {
 		t.Errorf("%d exemplars", n)
 	}
 	now = now.Add(3 * time.Hour) // the longest request took one
-	render(t, m)
-	if n := m.exemplars.Load(); n != 0 {
+	renderMetrics(t, m)
+	if n := m.exemplarCount.Load(); n != 0 {
 		t.Errorf("%d exemplars are left of series that are gone", n)
 	}
 }

@@ -33,10 +33,10 @@ type Registry struct {
 	// 15020 only.
 	Agent prometheus.Registerer
 
-	proxy, agent *prometheus.Registry
-	failures     *prometheus.CounterVec
-	scrapes      prometheus.Counter
-	log          *slog.Logger
+	proxy, agent   *prometheus.Registry
+	scrapeFailures *prometheus.CounterVec
+	scrapeCount    prometheus.Counter
+	log            *slog.Logger
 }
 
 // NewRegistry returns a registry that already has the agent's process and Go metrics. log may be nil.
@@ -50,11 +50,11 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	r := &Registry{
 		Mesh: NewMesh(o), Stats: NewStats(), Decisions: NewDecisions(time.Now), Routes: &Routes{},
 		proxy: prometheus.NewRegistry(), agent: prometheus.NewRegistry(), log: log,
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source."}, []string{"type"}),
-		scrapes:  prometheus.NewCounter(prometheus.CounterOpts{Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint."}),
+		scrapeFailures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source."}, []string{"type"}),
+		scrapeCount:    prometheus.NewCounter(prometheus.CounterOpts{Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint."}),
 	}
 	r.Proxy, r.Agent = r.proxy, prometheus.WrapRegistererWithPrefix(AgentPrefix, r.agent)
-	r.Agent.MustRegister(r.failures, r.scrapes,
+	r.Agent.MustRegister(r.scrapeFailures, r.scrapeCount,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return r
 }
@@ -72,13 +72,13 @@ func (r *Registry) writeProxy(w io.Writer, exemplars bool) error {
 	if err := r.Decisions.WritePrometheus(w); err != nil {
 		return err
 	}
-	return write(w, r.proxy)
+	return writeGathered(w, r.proxy)
 }
 
 // WriteAgent writes what the agent measures, with the prefix.
-func (r *Registry) WriteAgent(w io.Writer) error { return write(w, r.agent) }
+func (r *Registry) WriteAgent(w io.Writer) error { return writeGathered(w, r.agent) }
 
-func write(w io.Writer, g prometheus.Gatherer) error {
+func writeGathered(w io.Writer, g prometheus.Gatherer) error {
 	families, err := g.Gather() // on an error what could be gathered is there: write that, then tell
 	for _, f := range families {
 		if _, werr := expfmt.MetricFamilyToText(w, f); werr != nil {
@@ -91,7 +91,7 @@ func write(w io.Writer, g prometheus.Gatherer) error {
 // ProxyHandler answers /stats/prometheus on 15090.
 func (r *Registry) ProxyHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		respond(w, req, r.proxyPart)
+		serveScrape(w, req, r.writeProxySection)
 	})
 }
 
@@ -99,42 +99,42 @@ func (r *Registry) ProxyHandler() http.Handler {
 // 200 whatever fails; failures are counted in istio_agent_scrape_failures_total.
 func (r *Registry) MergedHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, req *http.Request) {
-		r.scrapes.Inc()
-		respond(w, req, func(out io.Writer, exemplars bool) {
-			r.part(out, "agent", r.WriteAgent)
-			r.proxyPart(out, exemplars)
+		r.scrapeCount.Inc()
+		serveScrape(w, req, func(out io.Writer, exemplars bool) {
+			r.writeSection(out, "agent", r.WriteAgent)
+			r.writeProxySection(out, exemplars)
 		})
 	})
 }
 
-func (r *Registry) proxyPart(w io.Writer, exemplars bool) {
-	r.part(w, "envoy", func(w io.Writer) error { return r.writeProxy(w, exemplars) })
+func (r *Registry) writeProxySection(w io.Writer, exemplars bool) {
+	r.writeSection(w, "envoy", func(w io.Writer) error { return r.writeProxy(w, exemplars) })
 }
 
-func (r *Registry) part(w io.Writer, name string, f func(io.Writer) error) {
+func (r *Registry) writeSection(w io.Writer, name string, f func(io.Writer) error) {
 	if err := f(w); err != nil {
-		r.failures.WithLabelValues(name).Inc()
+		r.scrapeFailures.WithLabelValues(name).Inc()
 		r.log.Warn("metrics scrape failed", "type", name, "error", err)
 	}
 }
 
 // gzips compress with little effort: a scrape of 2,000 label sets, 130 MB, takes a third of the time that the default does, and shrinks to a
 // sixtieth all the same.
-var gzips = sync.Pool{New: func() any {
+var gzipWriterPool = sync.Pool{New: func() any {
 	z, _ := gzip.NewWriterLevel(io.Discard, 2) // fails only for a level that there is not
 	return z
 }}
 
 // respond writes the text format, or with exemplars OpenMetrics if the scraper would rather have that; compressed if it accepts gzip.
-func respond(w http.ResponseWriter, req *http.Request, write func(w io.Writer, exemplars bool)) {
+func serveScrape(w http.ResponseWriter, req *http.Request, write func(w io.Writer, exemplars bool)) {
 	w.Header().Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")
 	body := func(w io.Writer) { write(w, false) }
 	if wantsOpenMetrics(req.Header) {
-		w.Header().Set("Content-Type", openMetricsType)
+		w.Header().Set("Content-Type", openMetricsContentType)
 		body = func(w io.Writer) {
-			o := &openMetrics{w: w, said: map[string]bool{}}
+			o := &openMetricsWriter{w: w, seenFamilies: map[string]bool{}}
 			write(o, true)
-			o.end()
+			o.writeEOF()
 		}
 	}
 	if !acceptsGzip(req.Header.Get("Accept-Encoding")) {
@@ -142,11 +142,11 @@ func respond(w http.ResponseWriter, req *http.Request, write func(w io.Writer, e
 		return
 	}
 	w.Header().Set("Content-Encoding", "gzip")
-	z := gzips.Get().(*gzip.Writer)
+	z := gzipWriterPool.Get().(*gzip.Writer)
 	z.Reset(w)
 	body(z)
 	_ = z.Close() // fails only if the scraper has gone
-	gzips.Put(z)
+	gzipWriterPool.Put(z)
 }
 
 func acceptsGzip(header string) bool {

@@ -15,7 +15,7 @@ import (
 	"github.com/prometheus/common/model"
 )
 
-func TestStats(t *testing.T) {
+func TestStatsOutputFormats(t *testing.T) {
 	s := NewStats()
 	s.Counter("cluster_manager.cds.update_success").Inc()
 	s.Gauge("cluster.{cluster_name}.upstream_cx_active", "xds-grpc").Set(2)
@@ -104,13 +104,13 @@ func scrape(t *testing.T, h http.Handler, encoding string) string {
 }
 
 // 15090 shows the proxy, 15020 the agent and then the proxy; both are what a Prometheus parser reads.
-func TestHandlers(t *testing.T) {
+func TestProxyAndMergedHandlers(t *testing.T) {
 	r := NewRegistry(MeshOptions{Version: "1.31.4"}, nil)
 	r.Stats.Counter("cluster_manager.cds.update_success").Inc()
 	r.Agent.MustRegister(prometheus.NewCounter(prometheus.CounterOpts{Name: "istiod_connection_failures", Help: "x"}))
 	r.Proxy.MustRegister(prometheus.NewGauge(prometheus.GaugeOpts{Name: "waypoint_config_age_seconds", Help: "x"}))
 	rec := httpRecord()
-	chain(t, r.Mesh, waypointCfg).ObserveHTTP(&rec)
+	mustNewChain(t, r.Mesh, waypointStatsConfig).ObserveHTTP(&rec)
 
 	proxy := scrape(t, r.ProxyHandler(), "identity")
 	for _, want := range []string{"istio_requests_total{", `istio_build{component="proxy",tag="1.31.4"} 1`, "envoy_cluster_manager_cds_update_success{} 1", "waypoint_config_age_seconds 0"} {
@@ -136,19 +136,19 @@ func TestHandlers(t *testing.T) {
 	}
 }
 
-type broken struct{ prometheus.Collector }
+type failingCollector struct{ prometheus.Collector }
 
-func (broken) Describe(ch chan<- *prometheus.Desc) { ch <- desc }
-func (broken) Collect(ch chan<- prometheus.Metric) {
-	ch <- prometheus.NewInvalidMetric(desc, errors.New("cannot read"))
+func (failingCollector) Describe(ch chan<- *prometheus.Desc) { ch <- failingCollectorDesc }
+func (failingCollector) Collect(ch chan<- prometheus.Metric) {
+	ch <- prometheus.NewInvalidMetric(failingCollectorDesc, errors.New("cannot read"))
 }
 
-var desc = prometheus.NewDesc("waypoint_broken", "x", nil, nil)
+var failingCollectorDesc = prometheus.NewDesc("waypoint_broken", "x", nil, nil)
 
 // A collector that fails spoils neither the answer nor the other metrics, and is counted.
-func TestFailingCollector(t *testing.T) {
+func TestFailingCollectorIsIsolated(t *testing.T) {
 	r := NewRegistry(MeshOptions{}, nil)
-	r.Proxy.MustRegister(broken{})
+	r.Proxy.MustRegister(failingCollector{})
 	if got := scrape(t, r.ProxyHandler(), "identity"); !strings.Contains(got, "istio_build{") {
 		t.Error("the other metrics are missing")
 	}

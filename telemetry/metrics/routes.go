@@ -18,13 +18,13 @@ import (
 // The zero value counts nothing until [Routes.Snapshot] is called first, and stops half a minute after it was called last. All methods
 // may be called from any goroutine; those of a nil *Routes do nothing.
 type Routes struct {
-	on atomic.Bool
+	enabled atomic.Bool
 
-	mu      sync.RWMutex
-	by      map[RouteKey]*routeCounts
-	callers map[CallerKey]*callerCounters
-	off     *time.Timer
-	since   time.Time
+	mu        sync.RWMutex
+	byRoute   map[RouteKey]*routeCounters
+	callers   map[CallerKey]*callerCounters
+	stopTimer *time.Timer
+	startedAt time.Time
 }
 
 // A RouteKey identifies a route of a Service. Service and Port are those that the
@@ -55,34 +55,34 @@ type DurationCount struct {
 	Count  uint64 `json:"count"`
 }
 
-type routeCounts struct {
+type routeCounters struct {
 	requests, errors, denied atomic.Uint64
-	durations                [durationBuckets]atomic.Uint64
+	durations                [numDurationBuckets]atomic.Uint64
 }
 
 const (
 	// watched is how long one look keeps the counting on.
-	watched = 30 * time.Second
+	routeWatchTimeout = 30 * time.Second
 	// maxRoutes bounds what is kept; others are counted together.
 	maxRoutes = 2000
 
 	// A power of two is divided into eight, so a quantile is right within an eighth.
-	perOctave       = 8
-	durationBuckets = 40 * perOctave // up to two weeks
+	bucketsPerOctave   = 8
+	numDurationBuckets = 40 * bucketsPerOctave // up to two weeks
 )
 
 // On tells whether anybody looks.
-func (t *Routes) On() bool { return t != nil && t.on.Load() }
+func (t *Routes) On() bool { return t != nil && t.enabled.Load() }
 
 // Observe counts one finished request, or TCP session.
 func (t *Routes) Observe(r *telemetry.Record) {
-	k := routeKey(r)
+	k := routeKeyFor(r)
 	t.observeCaller(r, k.Service)
 	t.mu.RLock()
-	c := t.by[k]
+	c := t.byRoute[k]
 	t.mu.RUnlock()
 	if c == nil {
-		if c = t.add(k); c == nil {
+		if c = t.getOrCreateCounters(k); c == nil {
 			return
 		}
 	}
@@ -98,22 +98,22 @@ func (t *Routes) Observe(r *telemetry.Record) {
 	c.durations[durationBucket(uint64(d.Microseconds()))].Add(1)
 }
 
-func (t *Routes) add(k RouteKey) *routeCounts {
+func (t *Routes) getOrCreateCounters(k RouteKey) *routeCounters {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.by == nil {
+	if t.byRoute == nil {
 		return nil // it ended just now
 	}
-	if len(t.by) >= maxRoutes && t.by[k] == nil {
+	if len(t.byRoute) >= maxRoutes && t.byRoute[k] == nil {
 		k = RouteKey{Route: "other"}
 	}
-	if t.by[k] == nil {
-		t.by[k] = &routeCounts{}
+	if t.byRoute[k] == nil {
+		t.byRoute[k] = &routeCounters{}
 	}
-	return t.by[k]
+	return t.byRoute[k]
 }
 
-func routeKey(r *telemetry.Record) RouteKey {
+func routeKeyFor(r *telemetry.Record) RouteKey {
 	k := RouteKey{Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(), Route: cmp.Or(r.RouteName, "-")}
 	if r.Protocol == "" {
 		k.Route = "tcp"
@@ -123,20 +123,20 @@ func routeKey(r *telemetry.Record) RouteKey {
 
 // durationBucket is the bucket of a duration: exact below eight microseconds, then eight for each power of two.
 func durationBucket(us uint64) int {
-	if us < perOctave {
+	if us < bucketsPerOctave {
 		return int(us)
 	}
 	octave := bits.Len64(us) - 4 // 8..15 is octave 0
-	return min(perOctave+octave*perOctave+int(us>>octave)-perOctave, durationBuckets-1)
+	return min(bucketsPerOctave+octave*bucketsPerOctave+int(us>>octave)-bucketsPerOctave, numDurationBuckets-1)
 }
 
 // durationBound is the longest duration in a bucket.
-func durationBound(i int) uint64 {
-	if i < perOctave {
+func bucketUpperBound(i int) uint64 {
+	if i < bucketsPerOctave {
 		return uint64(i)
 	}
-	octave, part := (i-perOctave)/perOctave, uint64(i%perOctave)
-	return (perOctave+part+1)<<octave - 1
+	octave, part := (i-bucketsPerOctave)/bucketsPerOctave, uint64(i%bucketsPerOctave)
+	return (bucketsPerOctave+part+1)<<octave - 1
 }
 
 // Snapshot returns what was counted, the busiest first, and since when; it begins to count, or goes on for another half minute.
@@ -145,23 +145,23 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 		return nil, time.Time{}
 	}
 	t.mu.Lock()
-	if t.by == nil {
-		t.by, t.since = map[RouteKey]*routeCounts{}, time.Now()
+	if t.byRoute == nil {
+		t.byRoute, t.startedAt = map[RouteKey]*routeCounters{}, time.Now()
 		t.callers = map[CallerKey]*callerCounters{}
-		t.off = time.AfterFunc(watched, t.stop)
-		t.on.Store(true)
+		t.stopTimer = time.AfterFunc(routeWatchTimeout, t.stop)
+		t.enabled.Store(true)
 	} else {
-		t.off.Reset(watched)
+		t.stopTimer.Reset(routeWatchTimeout)
 	}
-	all := maps.Clone(t.by)
-	since = t.since
+	all := maps.Clone(t.byRoute)
+	since = t.startedAt
 	t.mu.Unlock()
 	for k, c := range all {
 		r := RouteCounts{RouteKey: k, Errors: c.errors.Load(), Denied: c.denied.Load(), Durations: []DurationCount{}}
 		r.Requests = c.requests.Load() // last, since it is counted first: there are never more errors than requests
 		for i := range c.durations {
 			if n := c.durations[i].Load(); n > 0 {
-				r.Durations = append(r.Durations, DurationCount{durationBound(i), n})
+				r.Durations = append(r.Durations, DurationCount{bucketUpperBound(i), n})
 			}
 		}
 		counts = append(counts, r)
@@ -176,6 +176,6 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 func (t *Routes) stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.on.Store(false)
-	t.by, t.callers = nil, nil
+	t.enabled.Store(false)
+	t.byRoute, t.callers = nil, nil
 }

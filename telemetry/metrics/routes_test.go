@@ -14,18 +14,18 @@ func TestDurationBuckets(t *testing.T) {
 	last := -1
 	for us := uint64(0); us < 1<<38; us = us + us/50 + 1 {
 		i := durationBucket(us)
-		bound := durationBound(i)
+		bound := bucketUpperBound(i)
 		if bound < us || bound > us+us/8+1 || i < last {
 			t.Fatalf("%d µs is in bucket %d, up to %d µs (bucket before: %d)", us, i, bound, last)
 		}
 		last = i
 	}
-	if i := durationBucket(1 << 60); i != durationBuckets-1 {
+	if i := durationBucket(1 << 60); i != numDurationBuckets-1 {
 		t.Errorf("a very long one is in bucket %d", i)
 	}
 }
 
-func TestRoutes(t *testing.T) {
+func TestRoutesCountOnlyWhileWatched(t *testing.T) {
 	r := &Routes{}
 	request := func(code int, d time.Duration, change ...func(*telemetry.Record)) {
 		x := telemetry.Record{Protocol: telemetry.HTTP11, ResponseCode: code, RouteName: "cart.0", Duration: telemetry.Took(d),

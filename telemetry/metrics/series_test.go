@@ -12,16 +12,16 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 )
 
-func waypointWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
+func statsConfigWith(metrics ...*stats.MetricConfig) *stats.PluginConfig {
 	return &stats.PluginConfig{DisableHostHeaderFallback: true, Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: metrics}
 }
 
 // A series that several kinds of requests make up does not fall when one of them is seen no more: Prometheus would take that for a restart,
 // and rate() would show all the requests there ever were as those of one moment.
-func TestCountersNeverFall(t *testing.T) {
-	now := start
+func TestCountersNeverDecrease(t *testing.T) {
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, Idle: 10 * time.Minute})
-	c := chain(t, m, waypointWith(
+	c := mustNewChain(t, m, statsConfigWith(
 		&stats.MetricConfig{Name: "requests_total", TagsToRemove: []string{"response_code"}},
 		&stats.MetricConfig{Name: "request_bytes", Dimensions: map[string]string{"path": "request.url_path"}},
 		&stats.MetricConfig{Name: "tcp_connections_opened_total", TagsToRemove: []string{"response_flags"}},
@@ -38,7 +38,7 @@ func TestCountersNeverFall(t *testing.T) {
 	for i := range 25 {
 		now = now.Add(time.Minute)
 		observe(c, 200, "/c")
-		got := render(t, m)
+		got := renderMetrics(t, m)
 		for _, want := range []string{
 			fmt.Sprintf(`grpc_response_status="",response_flags="-",connection_security_policy="mutual_tls"} %d`+"\n", 201+i),
 			fmt.Sprintf(`istio_request_duration_milliseconds_count{%s} %d`+"\n", renderLabels(append(peerLabels(ptr(httpRecord()), false), httpLabels(ptr(httpRecord()))...)), 101+i),
@@ -50,21 +50,21 @@ func TestCountersNeverFall(t *testing.T) {
 	}
 
 	// The same when the configuration changes in what does not concern a metric.
-	c = chain(t, m, waypointWith(&stats.MetricConfig{Name: "requests_total", TagsToRemove: []string{"response_code"}}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
+	c = mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{Name: "requests_total", TagsToRemove: []string{"response_code"}}, &stats.MetricConfig{Name: "response_bytes", Drop: true}))
 	for i := range 15 {
 		now = now.Add(time.Minute)
 		observe(c, 200, "/c")
-		if got, want := render(t, m), fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
+		if got, want := renderMetrics(t, m), fmt.Sprintf(`connection_security_policy="mutual_tls"} %d`+"\n", 226+i); !strings.Contains(got, want) {
 			t.Fatalf("%d minutes after the change there is no %s", i+1, want)
 		}
 	}
 }
 
 // A client that comes once a day shows in increase(): its series goes on. Only when there are many does it go after ten minutes.
-func TestRareRequests(t *testing.T) {
-	now := start
+func TestSeriesOfDailyClientIsKept(t *testing.T) {
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }, MaxSeries: 2})
-	c := chain(t, m, waypointWith())
+	c := mustNewChain(t, m, statsConfigWith())
 	observe := func(code int) {
 		r := httpRecord()
 		r.Start, r.ResponseCode = now, code
@@ -74,15 +74,15 @@ func TestRareRequests(t *testing.T) {
 		observe(200)
 		for range 24 {
 			now = now.Add(time.Hour)
-			if got := render(t, m); !strings.Contains(got, fmt.Sprintf(`mutual_tls"} %d`+"\n", day+1)) {
+			if got := renderMetrics(t, m); !strings.Contains(got, fmt.Sprintf(`mutual_tls"} %d`+"\n", day+1)) {
 				t.Fatalf("not %d requests on day %d:\n%s", day+1, day, got)
 			}
 		}
 	}
-	now = now.Add(sweepEvery / 2)
+	now = now.Add(sweepInterval / 2)
 	observe(201)
 	observe(202)
-	got := render(t, m)
+	got := renderMetrics(t, m)
 	if strings.Contains(got, `response_code="200"`) || !strings.Contains(got, `response_code="201"`) || !strings.Contains(got, `response_code="202"`) {
 		t.Errorf("no room was made:\n%s", got)
 	}
@@ -90,18 +90,18 @@ func TestRareRequests(t *testing.T) {
 
 // What a series was first found by is forgotten, though the series is in use: a service of a configuration that has been replaced holds on
 // to all of it. That is so whether or not anybody scrapes.
-func TestReplacedServicesAreForgotten(t *testing.T) {
-	t.Run("scraped", func(t *testing.T) { replacedServices(t, 2*time.Minute, true) })
-	t.Run("not scraped", func(t *testing.T) { replacedServices(t, 11*time.Minute, false) })
+func TestReplacedServicesAreReleased(t *testing.T) {
+	t.Run("scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 2*time.Minute, true) })
+	t.Run("not scraped", func(t *testing.T) { checkReplacedServiceIsReleased(t, 11*time.Minute, false) })
 }
 
-func replacedServices(t *testing.T, every time.Duration, scraped bool) {
-	now := start
+func checkReplacedServiceIsReleased(t *testing.T, every time.Duration, scraped bool) {
+	now := testStartTime
 	m := NewMesh(MeshOptions{Now: func() time.Time { return now }})
-	c := chain(t, m, waypointWith())
+	c := mustNewChain(t, m, statsConfigWith())
 	freed := make(chan struct{})
 	observe := func(watch bool) {
-		service := &telemetry.Service{Host: reviewsSvc.Host, Name: reviewsSvc.Name, Namespace: reviewsSvc.Namespace}
+		service := &telemetry.Service{Host: reviewsService.Host, Name: reviewsService.Name, Namespace: reviewsService.Namespace}
 		if watch {
 			runtime.AddCleanup(service, func(ch chan struct{}) { close(ch) }, freed)
 		}
@@ -114,7 +114,7 @@ func replacedServices(t *testing.T, every time.Duration, scraped bool) {
 	for range 3 {
 		now = now.Add(every)
 		if scraped {
-			_ = render(t, m)
+			_ = renderMetrics(t, m)
 		}
 		observe(false)
 	}
@@ -124,15 +124,15 @@ func replacedServices(t *testing.T, every time.Duration, scraped bool) {
 	case <-time.After(5 * time.Second):
 		t.Error("it is still there")
 	}
-	if got := render(t, m); !strings.Contains(got, "} 8\n") {
+	if got := renderMetrics(t, m); !strings.Contains(got, "} 8\n") {
 		t.Errorf("not all are counted:\n%s", got)
 	}
 }
 
 // Labels that are taken away from all metrics make room, as the log and /series advise.
-func TestRemovedLabelsMakeRoom(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start), MaxSeries: 3})
-	c := chain(t, m, waypointWith(&stats.MetricConfig{TagsToRemove: []string{"source_principal"}}))
+func TestRemovedLabelsReduceCardinality(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime), MaxSeries: 3})
+	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_principal"}}))
 	for i := range 10 {
 		r := httpRecord()
 		r.PeerPrincipal = fmt.Sprintf("spiffe://cluster.local/ns/x/sa/%d", i)
@@ -144,14 +144,14 @@ func TestRemovedLabelsMakeRoom(t *testing.T) {
 }
 
 // What an override says of a label of Istio's is for the metrics that have it: TCP sessions have no response_code, and do not get one.
-func TestOverridesOfAbsentLabels(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
-	c := chain(t, m, waypointWith(&stats.MetricConfig{Dimensions: map[string]string{"response_code": "'2xx'", "mine": "'1'"}}))
+func TestOverrideDoesNotAddStandardLabel(t *testing.T) {
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
+	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{Dimensions: map[string]string{"response_code": "'2xx'", "mine": "'1'"}}))
 	r := httpRecord()
 	c.ObserveHTTP(&r)
 	conn := c.OpenTCP(&r)
 	conn.Close(&r)
-	for line := range strings.Lines(render(t, m)) {
+	for line := range strings.Lines(renderMetrics(t, m)) {
 		if strings.HasPrefix(line, "istio_tcp") && (strings.Contains(line, "response_code") || !strings.Contains(line, `mine="1"`)) ||
 			strings.HasPrefix(line, "istio_requests_total") && !strings.Contains(line, `response_code="2xx"`) {
 			t.Error(line)
@@ -161,12 +161,12 @@ func TestOverridesOfAbsentLabels(t *testing.T) {
 
 // Configurations that add the same labels in another order have the same series: Prometheus refuses a series that is there twice.
 func TestAddedLabelsAreSorted(t *testing.T) {
-	m := NewMesh(MeshOptions{Now: at(start)})
+	m := NewMesh(MeshOptions{Now: fixedClock(testStartTime)})
 	x, y := &stats.MetricConfig{Dimensions: map[string]string{"x": "'1'"}}, &stats.MetricConfig{Dimensions: map[string]string{"y": "'2'"}}
 	r := httpRecord()
-	chain(t, m, waypointWith(x, y)).ObserveHTTP(&r)
-	chain(t, m, waypointWith(y, x)).ObserveHTTP(&r)
-	if got := render(t, m); !strings.Contains(got, `x="1",y="2"} 2`) {
+	mustNewChain(t, m, statsConfigWith(x, y)).ObserveHTTP(&r)
+	mustNewChain(t, m, statsConfigWith(y, x)).ObserveHTTP(&r)
+	if got := renderMetrics(t, m); !strings.Contains(got, `x="1",y="2"} 2`) {
 		t.Errorf("not one series:\n%s", got)
 	}
 }

@@ -29,7 +29,7 @@ type Stats struct {
 }
 
 // A Source says what statistics there are when they are shown, for those that come and go with the configuration.
-type Source func(add func(value uint64, rises bool, template string, values ...string))
+type Source func(add func(value uint64, monotonic bool, template string, values ...string))
 
 // Source adds a source. It may be called from any goroutine, and several at once.
 func (s *Stats) Source(f Source) {
@@ -66,29 +66,29 @@ func (g *Gauge) Add(n int64) { g.v.Add(n) }
 func (g *Gauge) Value() uint64 { return uint64(max(g.v.Load(), 0)) }
 
 type stat struct {
-	name   string // as text: cluster.xds-grpc.upstream_cx_active
-	prom   string // as Prometheus family: envoy_cluster_upstream_cx_active
-	labels string // rendered
-	tags   []labelAssignment
-	count  *Counter
-	gauge  *Gauge
-	fn     atomic.Pointer[func() uint64]
-	rises  bool // a function whose value only goes up
+	name       string // as text: cluster.xds-grpc.upstream_cx_active
+	promFamily string // as Prometheus family: envoy_cluster_upstream_cx_active
+	labels     string // rendered
+	tags       []labelPair
+	counter    *Counter
+	gauge      *Gauge
+	valueFunc  atomic.Pointer[func() uint64]
+	monotonic  bool // a function whose value only goes up
 }
 
 func (s *stat) value() uint64 {
 	switch {
-	case s.count != nil:
-		return s.count.Value()
+	case s.counter != nil:
+		return s.counter.Value()
 	case s.gauge != nil:
 		return s.gauge.Value()
 	}
-	return (*s.fn.Load())()
+	return (*s.valueFunc.Load())()
 }
 
 // Counter returns the counter of that name, made at the first call.
 func (s *Stats) Counter(template string, values ...string) *Counter {
-	c := s.get(template, values, func(st *stat) { st.count = &Counter{} }).count
+	c := s.getOrCreate(template, values, func(st *stat) { st.counter = &Counter{} }).counter
 	if c == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a counter", template))
 	}
@@ -97,7 +97,7 @@ func (s *Stats) Counter(template string, values ...string) *Counter {
 
 // Gauge returns the gauge of that name, made at the first call.
 func (s *Stats) Gauge(template string, values ...string) *Gauge {
-	g := s.get(template, values, func(st *stat) { st.gauge = &Gauge{} }).gauge
+	g := s.getOrCreate(template, values, func(st *stat) { st.gauge = &Gauge{} }).gauge
 	if g == nil {
 		panic(fmt.Sprintf("metrics: stat %q is not a gauge", template))
 	}
@@ -107,17 +107,17 @@ func (s *Stats) Gauge(template string, values ...string) *Gauge {
 // GaugeFunc is a gauge whose value is asked for when it is shown. f must be safe to call from any goroutine. A second
 // function for the same name replaces the first.
 func (s *Stats) GaugeFunc(f func() uint64, template string, values ...string) {
-	s.function(f, false, template, values)
+	s.registerFunc(f, false, template, values)
 }
 
 // CounterFunc is like [Stats.GaugeFunc], for a value that only goes up.
 func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) {
-	s.function(f, true, template, values)
+	s.registerFunc(f, true, template, values)
 }
 
-func (s *Stats) function(f func() uint64, rises bool, template string, values []string) {
-	st := s.get(template, values, func(st *stat) { st.rises = rises; st.fn.Store(&f) })
-	if st.fn.Swap(&f) == nil || st.rises != rises {
+func (s *Stats) registerFunc(f func() uint64, monotonic bool, template string, values []string) {
+	st := s.getOrCreate(template, values, func(st *stat) { st.monotonic = monotonic; st.valueFunc.Store(&f) })
+	if st.valueFunc.Swap(&f) == nil || st.monotonic != monotonic {
 		panic(fmt.Sprintf("metrics: stat %q is already registered with another type", template))
 	}
 }
@@ -128,13 +128,13 @@ func (s *Stats) Remove(tag, value string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for k, st := range s.byKey {
-		if slices.Contains(st.tags, labelAssignment{tag, value}) {
+		if slices.Contains(st.tags, labelPair{tag, value}) {
 			delete(s.byKey, k)
 		}
 	}
 }
 
-func (s *Stats) get(template string, values []string, fill func(*stat)) *stat {
+func (s *Stats) getOrCreate(template string, values []string, fill func(*stat)) *stat {
 	k := template + "\x00" + strings.Join(values, "\x00")
 	s.mu.RLock()
 	st := s.byKey[k]
@@ -168,7 +168,7 @@ func newStat(template string, values []string) *stat {
 		if !closed || n >= len(values) {
 			panic(fmt.Sprintf("metrics: stat %q was given the wrong number of label values (%d)", template, len(values)))
 		}
-		st.tags = append(st.tags, labelAssignment{tag, values[n]})
+		st.tags = append(st.tags, labelPair{tag, values[n]})
 		name.WriteString(strings.ReplaceAll(values[n], ":", "_")) // as Envoy: a colon ends the name in text
 		n++
 		rest = strings.TrimPrefix(tail, ".") // in Prometheus the tag's segment is gone
@@ -180,21 +180,21 @@ func newStat(template string, values []string) *stat {
 		panic(fmt.Sprintf("metrics: stat %q with %d values", template, len(values)))
 	}
 	st.name = name.String()
-	st.prom = familyName(family.String())
+	st.promFamily = promFamilyName(family.String())
 	st.labels = renderLabels(st.tags)
 	return st
 }
 
 // familyName is the name of a statistic for Prometheus. Those of plugins have no prefix, as in Envoy.
-func familyName(s string) string {
+func promFamilyName(s string) string {
 	if own, ok := strings.CutPrefix(s, "wasmcustom."); ok {
-		return promName(own)
+		return sanitizePromName(own)
 	}
-	return "envoy_" + strings.TrimSuffix(promName(s), "_")
+	return "envoy_" + strings.TrimSuffix(sanitizePromName(s), "_")
 }
 
 // promName makes a name that Prometheus allows.
-func promName(s string) string {
+func sanitizePromName(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '_' {
 			return r
@@ -204,7 +204,7 @@ func promName(s string) string {
 }
 
 // sorted are the stats that keep accepts (nil: all), by name.
-func (s *Stats) sorted(keep func(name string) bool) []*stat {
+func (s *Stats) sortedStats(keep func(name string) bool) []*stat {
 	s.mu.RLock()
 	all := make([]*stat, 0, len(s.byKey))
 	for _, st := range s.byKey {
@@ -215,11 +215,11 @@ func (s *Stats) sorted(keep func(name string) bool) []*stat {
 	sources := s.sources
 	s.mu.RUnlock()
 	for _, source := range sources {
-		source(func(value uint64, rises bool, template string, values ...string) {
+		source(func(value uint64, monotonic bool, template string, values ...string) {
 			st := newStat(template, values)
 			f := func() uint64 { return value }
-			st.rises = rises
-			st.fn.Store(&f)
+			st.monotonic = monotonic
+			st.valueFunc.Store(&f)
 			if keep == nil || keep(st.name) {
 				all = append(all, st)
 			}
@@ -240,7 +240,7 @@ func (s *Stats) Names(f func(name string)) {
 
 // Lookup is the value of the stat with that text name, for readiness: "server.state".
 func (s *Stats) Lookup(name string) (value uint64, ok bool) {
-	for _, st := range s.sorted(func(n string) bool { return n == name }) {
+	for _, st := range s.sortedStats(func(n string) bool { return n == name }) {
 		return st.value(), true
 	}
 	return 0, false
@@ -249,52 +249,52 @@ func (s *Stats) Lookup(name string) (value uint64, ok bool) {
 // WriteText writes "name: value" lines, sorted by name: what GET /stats answers. keep selects names; nil keeps all.
 func (s *Stats) WriteText(w io.Writer, keep func(name string) bool) error {
 	b := bufio.NewWriter(w)
-	e := emitter{b: b}
-	for _, st := range s.sorted(keep) {
-		e.str(st.name, ": ")
-		e.line(st.value())
+	e := promWriter{w: b}
+	for _, st := range s.sortedStats(keep) {
+		e.writeStrings(st.name, ": ")
+		e.writeValueLine(st.value())
 	}
 	return b.Flush()
 }
 
 // WriteJSON writes {"stats":[{"name":…,"value":…}]}: what GET /stats?format=json answers.
 func (s *Stats) WriteJSON(w io.Writer, keep func(name string) bool) error {
-	type one struct {
+	type statJSON struct {
 		Name  string `json:"name"`
 		Value uint64 `json:"value"`
 	}
 	out := struct {
-		Stats []one `json:"stats"`
-	}{Stats: []one{}}
-	for _, st := range s.sorted(keep) {
-		out.Stats = append(out.Stats, one{st.name, st.value()})
+		Stats []statJSON `json:"stats"`
+	}{Stats: []statJSON{}}
+	for _, st := range s.sortedStats(keep) {
+		out.Stats = append(out.Stats, statJSON{st.name, st.value()})
 	}
 	return json.NewEncoder(w).Encode(out)
 }
 
 // WritePrometheus writes the text format, one family per "# TYPE" line.
 func (s *Stats) WritePrometheus(w io.Writer) error {
-	all := s.sorted(nil)
+	all := s.sortedStats(nil)
 	slices.SortStableFunc(all, func(a, b *stat) int {
-		if c := strings.Compare(a.prom, b.prom); c != 0 {
+		if c := strings.Compare(a.promFamily, b.promFamily); c != 0 {
 			return c
 		}
 		return strings.Compare(a.labels, b.labels)
 	})
 	b := bufio.NewWriter(w)
-	e := emitter{b: b}
+	e := promWriter{w: b}
 	last := ""
 	for _, st := range all {
-		if st.prom != last {
+		if st.promFamily != last {
 			kind := " gauge\n"
-			if st.count != nil || st.rises {
+			if st.counter != nil || st.monotonic {
 				kind = " counter\n"
 			}
-			e.str("# TYPE ", st.prom, kind)
-			last = st.prom
+			e.writeStrings("# TYPE ", st.promFamily, kind)
+			last = st.promFamily
 		}
-		e.str(st.prom, "{", st.labels, "} ")
-		e.str(strconv.FormatUint(st.value(), 10), "\n")
+		e.writeStrings(st.promFamily, "{", st.labels, "} ")
+		e.writeStrings(strconv.FormatUint(st.value(), 10), "\n")
 	}
 	return b.Flush()
 }

@@ -26,7 +26,7 @@ import (
 // Way leads to a collector: a [Collector], [GRPC] or [HTTP].
 type Way interface {
 	// export makes one attempt. method is gRPC's full name.
-	export(ctx context.Context, method string, request, answer proto.Message) error
+	export(ctx context.Context, method string, request, response proto.Message) error
 }
 
 // Collector is one that a configuration names.
@@ -35,7 +35,7 @@ type Collector struct {
 	// Close ends the connection; the next request makes another one.
 	Close func()
 
-	way func() (Way, error)
+	getTransport func() (Way, error)
 }
 
 // New finds the way to a collector by whichever service is there. The error names the field.
@@ -45,7 +45,7 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 		if err != nil {
 			return nil, fmt.Errorf("http_service.%w", err)
 		}
-		return &Collector{Timeout: client.Timeout, Close: client.Close, way: func() (Way, error) { return HTTP{client}, nil }}, nil
+		return &Collector{Timeout: client.Timeout, Close: client.Close, getTransport: func() (Way, error) { return HTTP{client}, nil }}, nil
 	}
 	if g == nil {
 		return nil, errors.New("grpc_service or http_service is required")
@@ -54,44 +54,44 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 	if err != nil {
 		return nil, fmt.Errorf("grpc_service: %w", err)
 	}
-	return &Collector{Timeout: remote.Timeout, Close: remote.Close, way: func() (Way, error) {
+	return &Collector{Timeout: remote.Timeout, Close: remote.Close, getTransport: func() (Way, error) {
 		conn, err := remote.Conn()
 		return GRPC{conn, remote.Headers}, err
 	}}, nil
 }
 
 // export implements [Way].
-func (c *Collector) export(ctx context.Context, method string, request, answer proto.Message) error {
-	way, err := c.way()
+func (c *Collector) export(ctx context.Context, method string, request, response proto.Message) error {
+	transport, err := c.getTransport()
 	if err != nil {
 		return err
 	}
-	return way.export(ctx, method, request, answer)
+	return transport.export(ctx, method, request, response)
 }
 
 // Logs sends log records once.
-func Logs(ctx context.Context, by Way, request *logspb.ExportLogsServiceRequest) error {
-	answer := &logspb.ExportLogsServiceResponse{}
-	if err := by.export(ctx, logspb.LogsService_Export_FullMethodName, request, answer); err != nil {
+func Logs(ctx context.Context, transport Way, request *logspb.ExportLogsServiceRequest) error {
+	response := &logspb.ExportLogsServiceResponse{}
+	if err := transport.export(ctx, logspb.LogsService_Export_FullMethodName, request, response); err != nil {
 		return err
 	}
-	return rejected(answer.GetPartialSuccess().GetRejectedLogRecords(), answer.GetPartialSuccess().GetErrorMessage())
+	return partialSuccessError(response.GetPartialSuccess().GetRejectedLogRecords(), response.GetPartialSuccess().GetErrorMessage())
 }
 
 // Traces sends spans once.
-func Traces(ctx context.Context, by Way, request *tracepb.ExportTraceServiceRequest) error {
-	answer := &tracepb.ExportTraceServiceResponse{}
-	if err := by.export(ctx, tracepb.TraceService_Export_FullMethodName, request, answer); err != nil {
+func Traces(ctx context.Context, transport Way, request *tracepb.ExportTraceServiceRequest) error {
+	response := &tracepb.ExportTraceServiceResponse{}
+	if err := transport.export(ctx, tracepb.TraceService_Export_FullMethodName, request, response); err != nil {
 		return err
 	}
-	return rejected(answer.GetPartialSuccess().GetRejectedSpans(), answer.GetPartialSuccess().GetErrorMessage())
+	return partialSuccessError(response.GetPartialSuccess().GetRejectedSpans(), response.GetPartialSuccess().GetErrorMessage())
 }
 
-func rejected(items int64, why string) error {
-	if items <= 0 && why == "" {
+func partialSuccessError(items int64, message string) error {
+	if items <= 0 && message == "" {
 		return nil
 	}
-	return &delivery.Rejected{Items: int(max(items, 0)), Why: why}
+	return &delivery.Rejected{Items: int(max(items, 0)), Why: message}
 }
 
 // GRPC is OTLP over gRPC.
@@ -100,12 +100,12 @@ type GRPC struct {
 	Headers metadata.MD
 }
 
-func (g GRPC) export(ctx context.Context, method string, request, answer proto.Message) error {
-	err := g.Conn.Invoke(metadata.NewOutgoingContext(ctx, g.Headers), method, request, answer, grpc.WaitForReady(true))
+func (g GRPC) export(ctx context.Context, method string, request, response proto.Message) error {
+	err := g.Conn.Invoke(metadata.NewOutgoingContext(ctx, g.Headers), method, request, response, grpc.WaitForReady(true))
 	if err != nil && ctx.Err() != nil {
 		g.Conn.Renew()
 	}
-	if after, again := retryable(err); again {
+	if after, retry := retryDelay(err); retry {
 		return &delivery.Later{Err: err, After: after}
 	}
 	return err
@@ -113,19 +113,19 @@ func (g GRPC) export(ctx context.Context, method string, request, answer proto.M
 
 // retryable tells whether the specification has a client send the same again, and after how long. A collector that has no room says with
 // RetryInfo that it will have some; without, it never will.
-func retryable(err error) (after time.Duration, again bool) {
+func retryDelay(err error) (after time.Duration, retry bool) {
 	s := status.Convert(err)
-	told := false
+	hasRetryInfo := false
 	for _, d := range s.Details() {
 		if info, ok := d.(*errdetails.RetryInfo); ok {
-			after, told = max(info.GetRetryDelay().AsDuration(), 0), true
+			after, hasRetryInfo = max(info.GetRetryDelay().AsDuration(), 0), true
 		}
 	}
 	switch s.Code() {
 	case codes.Canceled, codes.DeadlineExceeded, codes.Aborted, codes.OutOfRange, codes.Unavailable, codes.DataLoss:
 		return after, true
 	case codes.ResourceExhausted:
-		return after, told
+		return after, hasRetryInfo
 	}
 	return 0, false
 }
@@ -133,17 +133,17 @@ func retryable(err error) (after time.Duration, again bool) {
 // HTTP is OTLP over HTTP, in protobuf's binary form.
 type HTTP struct{ Client *httpservice.Client }
 
-func (h HTTP) export(ctx context.Context, _ string, request, answer proto.Message) error {
+func (h HTTP) export(ctx context.Context, _ string, request, response proto.Message) error {
 	body, err := proto.Marshal(request)
 	if err != nil {
 		return err
 	}
-	said, err := h.Client.Send(ctx, "application/x-protobuf", body)
+	responseBody, err := h.Client.Send(ctx, "application/x-protobuf", body)
 	if err != nil {
 		return err
 	}
-	if proto.Unmarshal(said, answer) != nil {
-		proto.Reset(answer) // the status says that all was taken; some answer "ok", or a page
+	if proto.Unmarshal(responseBody, response) != nil {
+		proto.Reset(response) // the status says that all was taken; some answer "ok", or a page
 	}
 	return nil
 }

@@ -26,68 +26,68 @@ import (
 )
 
 // collector answers each export with what a test says.
-type collector struct {
+type fakeCollector struct {
 	logspb.UnimplementedLogsServiceServer
 	tracepb.UnimplementedTraceServiceServer
-	err  error // over gRPC
-	part int64 // it rejects
-	says string
+	grpcErr       error // over gRPC
+	rejectedCount int64 // it rejects
+	errorMessage  string
 
-	status int // over HTTP
-	after  string
-	body   []byte // instead of a proper answer
+	httpStatus int // over HTTP
+	retryAfter string
+	rawBody    []byte // instead of a proper answer
 }
 
-func (c *collector) logs() *logspb.ExportLogsServiceResponse {
-	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.part, ErrorMessage: c.says}}
+func (c *fakeCollector) logsResponse() *logspb.ExportLogsServiceResponse {
+	return &logspb.ExportLogsServiceResponse{PartialSuccess: &logspb.ExportLogsPartialSuccess{RejectedLogRecords: c.rejectedCount, ErrorMessage: c.errorMessage}}
 }
 
-func (c *collector) spans() *tracepb.ExportTraceServiceResponse {
-	return &tracepb.ExportTraceServiceResponse{PartialSuccess: &tracepb.ExportTracePartialSuccess{RejectedSpans: c.part, ErrorMessage: c.says}}
+func (c *fakeCollector) traceResponse() *tracepb.ExportTraceServiceResponse {
+	return &tracepb.ExportTraceServiceResponse{PartialSuccess: &tracepb.ExportTracePartialSuccess{RejectedSpans: c.rejectedCount, ErrorMessage: c.errorMessage}}
 }
 
-func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	answer := proto.Message(c.logs())
+func (c *fakeCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	response := proto.Message(c.logsResponse())
 	if r.URL.Path == "/v1/traces" {
-		answer = c.spans()
+		response = c.traceResponse()
 	}
-	body, _ := proto.Marshal(answer) // its text is UTF-8
-	if c.body != nil {
-		body = c.body
+	body, _ := proto.Marshal(response) // its text is UTF-8
+	if c.rawBody != nil {
+		body = c.rawBody
 	}
-	if c.after != "" {
-		w.Header().Set("Retry-After", c.after)
+	if c.retryAfter != "" {
+		w.Header().Set("Retry-After", c.retryAfter)
 	}
-	w.WriteHeader(c.status)
+	w.WriteHeader(c.httpStatus)
 	_, _ = w.Write(body) // the client may have gone
 }
 
 // logsOf and tracesOf are gRPC's two services, whose methods have one name.
 type (
-	logsOf   struct{ *collector }
-	tracesOf struct{ *collector }
+	logsService  struct{ *fakeCollector }
+	traceService struct{ *fakeCollector }
 )
 
-func (l logsOf) Export(context.Context, *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
-	return l.logs(), l.err
+func (l logsService) Export(context.Context, *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+	return l.logsResponse(), l.grpcErr
 }
 
-func (t tracesOf) Export(context.Context, *tracepb.ExportTraceServiceRequest) (*tracepb.ExportTraceServiceResponse, error) {
-	return t.spans(), t.err
+func (t traceService) Export(context.Context, *tracepb.ExportTraceServiceRequest) (*tracepb.ExportTraceServiceResponse, error) {
+	return t.traceResponse(), t.grpcErr
 }
 
-func overGRPC(t *testing.T, c *collector) Way {
+func newGRPCTransport(t *testing.T, c *fakeCollector) Way {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := grpc.NewServer()
-	logspb.RegisterLogsServiceServer(s, logsOf{c})
-	tracepb.RegisterTraceServiceServer(s, tracesOf{c})
+	logspb.RegisterLogsServiceServer(s, logsService{c})
+	tracepb.RegisterTraceServiceServer(s, traceService{c})
 	go func() { _ = s.Serve(l) }() // ends with Stop
 	t.Cleanup(s.Stop)
-	conn, err := httpservice.NewGRPC("collector", to(l.Addr().String()))
+	conn, err := httpservice.NewGRPC("collector", dialerTo(l.Addr().String()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,40 +95,40 @@ func overGRPC(t *testing.T, c *collector) Way {
 	return GRPC{Conn: conn, Headers: metadata.MD{}}
 }
 
-func overHTTP(t *testing.T, c *collector, path string) Way {
+func newHTTPTransport(t *testing.T, c *fakeCollector, path string) Way {
 	t.Helper()
 	s := httptest.NewServer(c)
 	t.Cleanup(s.Close)
-	client, err := httpservice.NewFor("collector", path, "", httpservice.Options{Dial: func(string) (httpservice.Dialer, error) { return to(s.Listener.Addr().String()), nil }})
+	client, err := httpservice.NewFor("collector", path, "", httpservice.Options{Dial: func(string) (httpservice.Dialer, error) { return dialerTo(s.Listener.Addr().String()), nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return HTTP{client}
 }
 
-func to(addr string) httpservice.Dialer {
+func dialerTo(addr string) httpservice.Dialer {
 	return func(ctx context.Context) (net.Conn, error) { return (&net.Dialer{}).DialContext(ctx, "tcp", addr) }
 }
 
 // fate is what becomes of a batch, in words.
-func fate(err error) string {
+func describeOutcome(err error) string {
 	var later *delivery.Later
-	var some *delivery.Rejected
+	var rejected *delivery.Rejected
 	switch {
 	case err == nil:
 		return "taken"
 	case errors.As(err, &later):
 		return "again after " + later.After.Round(time.Second).String()
-	case errors.As(err, &some):
-		return fmt.Sprintf("%d rejected: %s", some.Items, some.Why)
+	case errors.As(err, &rejected):
+		return fmt.Sprintf("%d rejected: %s", rejected.Items, rejected.Why)
 	}
 	return "refused"
 }
 
 // The codes after which a client sends again are those of the specification's table.
-func TestGRPCStatus(t *testing.T) {
-	c := &collector{}
-	way := overGRPC(t, c)
+func TestRetryableGRPCCodes(t *testing.T) {
+	c := &fakeCollector{}
+	transport := newGRPCTransport(t, c)
 	for code, want := range map[codes.Code]string{
 		codes.OK: "taken", codes.Canceled: "again", codes.Unknown: "refused", codes.InvalidArgument: "refused", codes.DeadlineExceeded: "again",
 		codes.NotFound: "refused", codes.AlreadyExists: "refused", codes.PermissionDenied: "refused", codes.Unauthenticated: "refused",
@@ -149,20 +149,20 @@ func TestGRPCStatus(t *testing.T) {
 			if want == "again" {
 				want += " after " + delay.String()
 			}
-			c.err = s.Err()
-			if got := fate(Logs(t.Context(), way, &logspb.ExportLogsServiceRequest{})); got != want {
+			c.grpcErr = s.Err()
+			if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != want {
 				t.Errorf("logs, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
-			if got := fate(Traces(t.Context(), way, &tracepb.ExportTraceServiceRequest{})); got != want {
+			if got := describeOutcome(Traces(t.Context(), transport, &tracepb.ExportTraceServiceRequest{})); got != want {
 				t.Errorf("traces, %v with a delay of %v: %s, want %s", code, delay, got, want)
 			}
 		}
 	}
 }
 
-func TestHTTPStatus(t *testing.T) {
-	c := &collector{}
-	way := overHTTP(t, c, "/v1/logs")
+func TestRetryableHTTPStatuses(t *testing.T) {
+	c := &fakeCollector{}
+	transport := newHTTPTransport(t, c, "/v1/logs")
 	soon := time.Now().Add(30 * time.Second).UTC().Format(http.TimeFormat)
 	for _, k := range []struct {
 		status int
@@ -173,38 +173,38 @@ func TestHTTPStatus(t *testing.T) {
 		{413, "", "refused"}, {429, "", "again after 0s"}, {429, "7", "again after 7s"}, {500, "", "refused"}, {501, "", "refused"}, {502, "", "again after 0s"},
 		{503, "soon", "again after 0s"}, {503, "-5", "again after 0s"}, {503, "Mon, 02 Jan 2006 15:04:05 GMT", "again after 0s"}, {504, "600", "again after 10m0s"},
 	} {
-		c.status, c.after = k.status, k.after
-		if got := fate(Logs(t.Context(), way, &logspb.ExportLogsServiceRequest{})); got != k.want {
+		c.httpStatus, c.retryAfter = k.status, k.after
+		if got := describeOutcome(Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{})); got != k.want {
 			t.Errorf("%d, Retry-After %q: %s, want %s", k.status, k.after, got, k.want)
 		}
 	}
-	c.status, c.after = 503, soon
+	c.httpStatus, c.retryAfter = 503, soon
 	var later *delivery.Later
-	if err := Logs(t.Context(), way, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) || later.After < 20*time.Second || later.After > 30*time.Second {
+	if err := Logs(t.Context(), transport, &logspb.ExportLogsServiceRequest{}); !errors.As(err, &later) || later.After < 20*time.Second || later.After > 30*time.Second {
 		t.Errorf("Retry-After %s: %v", soon, later)
 	}
 }
 
 // partial_success is read over both protocols, for logs and spans. An answer that is none says nothing against the status.
-func TestPartialSuccess(t *testing.T) {
-	for want, c := range map[string]*collector{
-		"taken": {}, "3 rejected: too old": {part: 3, says: "too old"}, "0 rejected: use v2": {says: "use v2"}, "2 rejected: ": {part: 2},
+func TestPartialSuccessIsReported(t *testing.T) {
+	for want, c := range map[string]*fakeCollector{
+		"taken": {}, "3 rejected: too old": {rejectedCount: 3, errorMessage: "too old"}, "0 rejected: use v2": {errorMessage: "use v2"}, "2 rejected: ": {rejectedCount: 2},
 	} {
-		c.status = http.StatusOK
-		g := overGRPC(t, c)
+		c.httpStatus = http.StatusOK
+		g := newGRPCTransport(t, c)
 		for name, err := range map[string]error{
 			"logs over gRPC": Logs(t.Context(), g, &logspb.ExportLogsServiceRequest{}), "traces over gRPC": Traces(t.Context(), g, &tracepb.ExportTraceServiceRequest{}),
-			"logs over HTTP":   Logs(t.Context(), overHTTP(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}),
-			"traces over HTTP": Traces(t.Context(), overHTTP(t, c, "/v1/traces"), &tracepb.ExportTraceServiceRequest{}),
+			"logs over HTTP":   Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}),
+			"traces over HTTP": Traces(t.Context(), newHTTPTransport(t, c, "/v1/traces"), &tracepb.ExportTraceServiceRequest{}),
 		} {
-			if got := fate(err); got != want {
+			if got := describeOutcome(err); got != want {
 				t.Errorf("%s: %s, want %s", name, got, want)
 			}
 		}
 	}
 	for _, body := range []string{"", "ok", "{}", "<html></html>"} {
-		c := &collector{status: http.StatusOK, body: []byte(body)}
-		if err := Logs(t.Context(), overHTTP(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}); err != nil {
+		c := &fakeCollector{httpStatus: http.StatusOK, rawBody: []byte(body)}
+		if err := Logs(t.Context(), newHTTPTransport(t, c, "/v1/logs"), &logspb.ExportLogsServiceRequest{}); err != nil {
 			t.Errorf("the answer %s: %v", strconv.Quote(body), err)
 		}
 	}

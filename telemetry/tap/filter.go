@@ -23,7 +23,7 @@ type Filter struct {
 
 // Check returns an error that names a Status that does not exist.
 func (f Filter) Check() error {
-	if f.Status == "" || f.Status == denied || f.Status == failed {
+	if f.Status == "" || f.Status == statusDenied || f.Status == statusFailed {
 		return nil
 	}
 	if n, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(f.Status), "xx")); err == nil && (n >= 1 && n <= 5 || n >= 100 && n <= 599) {
@@ -33,33 +33,33 @@ func (f Filter) Check() error {
 }
 
 const (
-	denied = "denied"
-	failed = "failed"
+	statusDenied = "denied"
+	statusFailed = "failed"
 )
 
 // Match tells whether the request is one of those.
 func (f Filter) Match(r *telemetry.Record) bool {
-	return (contains(r.CalledService(), f.Service) || contains(r.BackendService(), f.Service)) &&
+	return (containsFold(r.CalledService(), f.Service) || containsFold(r.BackendService(), f.Service)) &&
 		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
-		(contains(r.PeerPrincipal, f.Client) || contains(r.DownstreamRemote.Addr().String(), f.Client)) && f.status(r) &&
+		(containsFold(r.PeerPrincipal, f.Client) || containsFold(r.DownstreamRemote.Addr().String(), f.Client)) && f.matchesStatus(r) &&
 		(f.Cause == "" || r.Failure != nil && r.Failure.Cause.String() == f.Cause)
 }
 
-func contains(s, part string) bool {
+func containsFold(s, part string) bool {
 	return part == "" || strings.Contains(strings.ToLower(s), strings.ToLower(part))
 }
 
-func (f Filter) status(r *telemetry.Record) bool {
-	refused := r.Authz.Verdict != nil && !r.Authz.Allowed
+func (f Filter) matchesStatus(r *telemetry.Record) bool {
+	isDenied := r.Authz.Verdict != nil && !r.Authz.Allowed
 	switch f.Status {
 	case "":
 		return true
-	case denied:
-		return refused
-	case failed:
-		return refused || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 || r.Protocol != "" && r.ResponseCode == 0
+	case statusDenied:
+		return isDenied
+	case statusFailed:
+		return isDenied || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 || r.Protocol != "" && r.ResponseCode == 0
 	}
 	code := strconv.Itoa(r.ResponseCode)
-	class, all := strings.CutSuffix(strings.ToLower(f.Status), "xx")
-	return code == f.Status || all && strings.HasPrefix(code, class)
+	class, isClass := strings.CutSuffix(strings.ToLower(f.Status), "xx")
+	return code == f.Status || isClass && strings.HasPrefix(code, class)
 }

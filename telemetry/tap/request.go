@@ -52,13 +52,13 @@ type Request struct {
 func newRequest(r *telemetry.Record) *Request {
 	took, _ := r.Duration.Get()
 	out := &Request{
-		At: r.Start, Method: text(r.Method), Path: text(r.OriginalPath()), Host: text(r.Authority), Protocol: string(r.Protocol),
-		Client: text(r.PeerPrincipal), Service: text(r.CalledService()), Backend: text(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: text(r.RouteName),
-		Endpoint: text(r.UpstreamHost), Status: r.ResponseCode, Millis: float64(took.Microseconds()) / 1000,
-		Received: r.BytesReceived, Sent: r.BytesSent, ID: text(r.RequestID), Trace: text(r.TraceID),
+		At: r.Start, Method: truncatedCopy(r.Method), Path: truncatedCopy(r.OriginalPath()), Host: truncatedCopy(r.Authority), Protocol: string(r.Protocol),
+		Client: truncatedCopy(r.PeerPrincipal), Service: truncatedCopy(r.CalledService()), Backend: truncatedCopy(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: truncatedCopy(r.RouteName),
+		Endpoint: truncatedCopy(r.UpstreamHost), Status: r.ResponseCode, Millis: float64(took.Microseconds()) / 1000,
+		Received: r.BytesReceived, Sent: r.BytesSent, ID: truncatedCopy(r.RequestID), Trace: truncatedCopy(r.TraceID),
 	}
 	if r.Path != r.OriginalPath() {
-		out.RewrittenPath = text(r.Path)
+		out.RewrittenPath = truncatedCopy(r.Path)
 	}
 	if r.ResponseCode != 0 {
 		out.RespondedBy = "waypoint"
@@ -76,9 +76,9 @@ func newRequest(r *telemetry.Record) *Request {
 		out.Flags = r.Flags.String()
 	}
 	if r.Authz.Verdict != nil {
-		out.Verdict, out.Policy = r.Authz.Result(), text(r.Authz.Policy)
+		out.Verdict, out.Policy = r.Authz.Result(), truncatedCopy(r.Authz.Policy)
 		if !r.Authz.Allowed {
-			out.Reason = text(r.Authz.Reason())
+			out.Reason = truncatedCopy(r.Authz.Reason())
 		}
 	}
 	if f := r.Failure; f != nil {

@@ -21,9 +21,9 @@ const (
 	// PerSecond is how many requests a watcher gets in a second. Nobody reads more, and a busy proxy would be busy with this.
 	PerSecond = 100
 	// queue is how many wait for a watcher that is slow for a moment.
-	queue = 256
+	watcherQueueSize = 256
 	// longest is how many bytes are kept of a text that clients choose.
-	longest = 512
+	maxStringBytes = 512
 )
 
 // ErrTooMany is returned when MaxWatchers look already.
@@ -42,18 +42,18 @@ type Watcher struct {
 
 	tap    *Tap
 	filter Filter
-	to     chan *Request
+	ch     chan *Request
 	missed atomic.Uint64
 
-	mu     sync.Mutex
-	second time.Time
-	taken  int
+	mu          sync.Mutex
+	windowStart time.Time
+	windowCount int
 }
 
 // Watch begins to look. The caller closes the watcher.
 func (t *Tap) Watch(f Filter) (*Watcher, error) {
-	w := &Watcher{tap: t, filter: f, to: make(chan *Request, queue)}
-	w.Requests = w.to
+	w := &Watcher{tap: t, filter: f, ch: make(chan *Request, watcherQueueSize)}
+	w.Requests = w.ch
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var all []*Watcher
@@ -105,7 +105,7 @@ func (t *Tap) Observe(r *telemetry.Record) {
 		if !w.filter.Match(r) {
 			continue
 		}
-		if !w.take(time.Now()) {
+		if !w.allowRequest(time.Now()) {
 			w.missed.Add(1)
 			continue
 		}
@@ -113,7 +113,7 @@ func (t *Tap) Observe(r *telemetry.Record) {
 			made = newRequest(r)
 		}
 		select {
-		case w.to <- made:
+		case w.ch <- made:
 		default:
 			w.missed.Add(1)
 		}
@@ -121,15 +121,15 @@ func (t *Tap) Observe(r *telemetry.Record) {
 }
 
 // take tells whether this second has room for one more.
-func (w *Watcher) take(now time.Time) bool {
+func (w *Watcher) allowRequest(now time.Time) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if now.Sub(w.second) >= time.Second {
-		w.second, w.taken = now, 0
+	if now.Sub(w.windowStart) >= time.Second {
+		w.windowStart, w.windowCount = now, 0
 	}
-	w.taken++
-	return w.taken <= PerSecond
+	w.windowCount++
+	return w.windowCount <= PerSecond
 }
 
 // text is a copy of s, which may be part of the memory of a request.
-func text(s string) string { return strings.Clone(s[:min(len(s), longest)]) }
+func truncatedCopy(s string) string { return strings.Clone(s[:min(len(s), maxStringBytes)]) }

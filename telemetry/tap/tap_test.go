@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 )
 
-func request(change func(*telemetry.Record)) *telemetry.Record {
+func newRecord(change func(*telemetry.Record)) *telemetry.Record {
 	r := &telemetry.Record{
 		Start: time.Unix(1, 0), Duration: telemetry.Took(1500 * time.Microsecond), Protocol: telemetry.HTTP11, Method: "GET", Path: "/cart/7", Authority: "cart",
 		PeerPrincipal: "spiffe://cluster.local/ns/web/sa/front", DownstreamLocal: netip.MustParseAddrPort("10.96.0.7:80"),
@@ -23,32 +23,32 @@ func request(change func(*telemetry.Record)) *telemetry.Record {
 	return r
 }
 
-func deny(r *telemetry.Record) {
+func markDenied(r *telemetry.Record) {
 	r.ResponseCode = 403
 	r.Authz = telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/read", Action: "ALLOW"}, Detail: `method is "POST", wanted "GET"`}
 }
 
 // Somebody who looks sees what is asked for, and nothing else.
-func TestFilters(t *testing.T) {
+func TestFilterMatch(t *testing.T) {
 	for name, tc := range map[string]struct {
 		filter tap.Filter
 		record *telemetry.Record
 		want   bool
 	}{
-		"everything":       {tap.Filter{}, request(nil), true},
-		"part of the host": {tap.Filter{Service: "Cart.shop"}, request(nil), true},
-		"another service":  {tap.Filter{Service: "books"}, request(nil), false},
-		"path":             {tap.Filter{Path: "/cart"}, request(nil), true},
-		"another path":     {tap.Filter{Path: "/books"}, request(nil), false},
-		"client":           {tap.Filter{Client: "ns/web/"}, request(nil), true},
-		"another client":   {tap.Filter{Client: "ns/ops/"}, request(nil), false},
-		"status":           {tap.Filter{Status: "200"}, request(nil), true},
-		"class":            {tap.Filter{Status: "5XX"}, request(func(r *telemetry.Record) { r.ResponseCode = 503 }), true},
-		"another class":    {tap.Filter{Status: "5xx"}, request(nil), false},
-		"denied":           {tap.Filter{Status: "denied"}, request(deny), true},
-		"not denied":       {tap.Filter{Status: "denied"}, request(nil), false},
-		"failed":           {tap.Filter{Status: "failed"}, request(func(r *telemetry.Record) { r.ResponseCode = 0 }), true},
-		"no failure":       {tap.Filter{Status: "failed"}, request(nil), false},
+		"everything":       {tap.Filter{}, newRecord(nil), true},
+		"part of the host": {tap.Filter{Service: "Cart.shop"}, newRecord(nil), true},
+		"another service":  {tap.Filter{Service: "books"}, newRecord(nil), false},
+		"path":             {tap.Filter{Path: "/cart"}, newRecord(nil), true},
+		"another path":     {tap.Filter{Path: "/books"}, newRecord(nil), false},
+		"client":           {tap.Filter{Client: "ns/web/"}, newRecord(nil), true},
+		"another client":   {tap.Filter{Client: "ns/ops/"}, newRecord(nil), false},
+		"status":           {tap.Filter{Status: "200"}, newRecord(nil), true},
+		"class":            {tap.Filter{Status: "5XX"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 503 }), true},
+		"another class":    {tap.Filter{Status: "5xx"}, newRecord(nil), false},
+		"denied":           {tap.Filter{Status: "denied"}, newRecord(markDenied), true},
+		"not denied":       {tap.Filter{Status: "denied"}, newRecord(nil), false},
+		"failed":           {tap.Filter{Status: "failed"}, newRecord(func(r *telemetry.Record) { r.ResponseCode = 0 }), true},
+		"no failure":       {tap.Filter{Status: "failed"}, newRecord(nil), false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if err := tc.filter.Check(); err != nil {
@@ -66,7 +66,7 @@ func TestFilters(t *testing.T) {
 	}
 }
 
-func TestADenialIsShownWithItsReason(t *testing.T) {
+func TestDenialIsShownWithReason(t *testing.T) {
 	var all tap.Tap
 	if all.On() {
 		t.Error("somebody looks")
@@ -75,7 +75,7 @@ func TestADenialIsShownWithItsReason(t *testing.T) {
 	if err != nil || !all.On() {
 		t.Fatal(err)
 	}
-	all.Observe(request(deny))
+	all.Observe(newRecord(markDenied))
 	got := <-w.Requests
 	if got.Verdict != "denied" || got.Policy != "shop/read" || got.Reason != `method is "POST", wanted "GET"` || got.Status != 403 || got.Millis != 1.5 || got.Port != 80 {
 		t.Errorf("%+v", got)
@@ -85,17 +85,17 @@ func TestADenialIsShownWithItsReason(t *testing.T) {
 	if all.On() {
 		t.Error("somebody still looks")
 	}
-	all.Observe(request(nil)) // for nobody
+	all.Observe(newRecord(nil)) // for nobody
 }
 
 // A watcher is never waited for, and learns what it has missed. Text of clients is cut.
-func TestBounds(t *testing.T) {
+func TestWatcherLimits(t *testing.T) {
 	var all tap.Tap
 	w, err := all.Watch(tap.Filter{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	long := request(func(r *telemetry.Record) { r.Path = "/" + strings.Repeat("x", 10_000) })
+	long := newRecord(func(r *telemetry.Record) { r.Path = "/" + strings.Repeat("x", 10_000) })
 	const sent = 3 * tap.PerSecond
 	for range sent {
 		all.Observe(long)

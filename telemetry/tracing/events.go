@@ -7,14 +7,14 @@ import (
 )
 
 // event is the end of one part of the request's time, or a moment of it, which took no time.
-type event struct {
-	name string
-	at   time.Time
-	took time.Duration // negative: a moment
+type spanEvent struct {
+	name      string
+	timestamp time.Time
+	duration  time.Duration // negative: a moment
 }
 
 // moments are what a verbose span has of Envoy's.
-var moments = [...]struct {
+var verboseEvents = [...]struct {
 	name string
 	get  func(*telemetry.Timing) telemetry.Moment
 }{
@@ -28,16 +28,16 @@ var moments = [...]struct {
 }
 
 // events are the hops of a request, and its moments if verbose.
-func events(r *telemetry.Record, verbose bool) (all []event) {
+func buildSpanEvents(r *telemetry.Record, verbose bool) (all []spanEvent) {
 	for h := range r.Hops {
-		all = append(all, event{h.Name, r.Start.Add(h.To.Offset()), h.Took()})
+		all = append(all, spanEvent{h.Name, r.Start.Add(h.To.Offset()), h.Took()})
 	}
 	if !verbose {
 		return all
 	}
-	for _, m := range moments {
+	for _, m := range verboseEvents {
 		if d, known := m.get(&r.Timing).SinceStart().Get(); known {
-			all = append(all, event{m.name, r.Start.Add(d), -1})
+			all = append(all, spanEvent{m.name, r.Start.Add(d), -1})
 		}
 	}
 	return all

@@ -8,68 +8,68 @@ import (
 
 // stock hands out random texts of one length. They are made many at once, as parts of one string: an allocation for each is a third of
 // what a request allocates. Who keeps a text keeps the others' bytes, too.
-type stock struct {
-	length int
-	make   func(g *rand.ChaCha8) string // some of them, one after the other
-	left   sync.Pool                    // *string: what nobody has had yet
+type idPool struct {
+	idLength int
+	generate func(g *rand.ChaCha8) string // some of them, one after the other
+	unused   sync.Pool                    // *string: what nobody has had yet
 }
 
-func newStock(length int, fill func(g *rand.ChaCha8) string) *stock {
-	return &stock{length: length, make: fill, left: sync.Pool{New: func() any { return new(string) }}}
+func newIDPool(length int, fill func(g *rand.ChaCha8) string) *idPool {
+	return &idPool{idLength: length, generate: fill, unused: sync.Pool{New: func() any { return new(string) }}}
 }
 
-func (s *stock) take() string {
-	left := s.left.Get().(*string)
+func (s *idPool) nextID() string {
+	left := s.unused.Get().(*string)
 	if *left == "" {
-		g := randomness.Get().(*rand.ChaCha8)
-		*left = s.make(g)
-		randomness.Put(g)
+		g := rngPool.Get().(*rand.ChaCha8)
+		*left = s.generate(g)
+		rngPool.Put(g)
 	}
-	text := (*left)[:s.length]
-	*left = (*left)[s.length:]
-	s.left.Put(left)
+	text := (*left)[:s.idLength]
+	*left = (*left)[s.idLength:]
+	s.unused.Put(left)
 	return text
 }
 
 // idsAtOnce is how many texts a stock makes in one go.
-const idsAtOnce = 16
+const idsPerBatch = 16
 
 // Most traces that begin here are not sampled, and all that comes of them are headers that tell others so. Their ids are made as the text
 // of a traceparent that is not sampled; the other forms are parts of it, and the numbers are read back for a span that is exported.
 const (
-	parentLength = 55 // 00-<32 digits>-<16 digits>-00
-	traceAt      = 3
-	lowAt        = 19
-	spanAt       = 36
-	spanEnd      = 52
+	traceparentLength = 55 // 00-<32 digits>-<16 digits>-00
+	traceIDOffset     = 3
+	traceIDLowOffset  = 19
+	spanIDOffset      = 36
+	spanIDEnd         = 52
 )
 
 // Roots of Envoy's Zipkin tracer have the lower half of the trace id as their span id; those of OpenTelemetry have one of their own.
 var (
-	zipkinRoots = newStock(parentLength, func(g *rand.ChaCha8) string { return newRoots(g, false) })
-	otelRoots   = newStock(parentLength, func(g *rand.ChaCha8) string { return newRoots(g, true) })
+	zipkinRootIDs = newIDPool(traceparentLength, func(g *rand.ChaCha8) string { return generateRootTraceparents(g, false) })
+	otelRootIDs   = newIDPool(traceparentLength, func(g *rand.ChaCha8) string { return generateRootTraceparents(g, true) })
 )
 
-func newRoots(g *rand.ChaCha8, ownSpan bool) string {
-	var text [idsAtOnce * parentLength]byte
-	for i := range idsAtOnce {
-		s := text[i*parentLength:][:parentLength]
+func generateRootTraceparents(g *rand.ChaCha8, separateSpanID bool) string {
+	var text [idsPerBatch * traceparentLength]byte
+	for i := range idsPerBatch {
+		s := text[i*traceparentLength:][:traceparentLength]
 		copy(s, "00-")
-		appendHex(s[traceAt:], nonZero(g))
-		appendHex(s[lowAt:], nonZero(g))
-		s[spanAt-1] = '-'
-		if ownSpan {
-			appendHex(s[spanAt:], nonZero(g))
+		putHex64(s[traceIDOffset:], randomNonZero(g))
+		putHex64(s[traceIDLowOffset:], randomNonZero(g))
+		s[spanIDOffset-1] = '-'
+		if separateSpanID {
+			putHex64(s[spanIDOffset:], randomNonZero(g))
 		} else {
-			copy(s[spanAt:], s[lowAt:spanAt-1])
+			copy(s[spanIDOffset:], s[traceIDLowOffset:spanIDOffset-1])
 		}
-		copy(s[spanEnd:], "-00")
+		copy(s[spanIDEnd:], "-00")
 	}
 	return string(text[:])
 }
 
 // nonZero is a random number that is not zero, which means "no id" in every trace context format.
-func nonZero(g *rand.ChaCha8) uint64 {
+func randomNonZero(g *rand.ChaCha8) uint64 {
 	for {
 		if v := g.Uint64(); v != 0 {
 			return v
@@ -77,28 +77,28 @@ func nonZero(g *rand.ChaCha8) uint64 {
 	}
 }
 
-func random64() uint64 {
-	g := randomness.Get().(*rand.ChaCha8)
-	defer randomness.Put(g)
-	return nonZero(g)
+func randomID() uint64 {
+	g := rngPool.Get().(*rand.ChaCha8)
+	defer rngPool.Put(g)
+	return randomNonZero(g)
 }
 
 // readText fills in the numbers of a root that newRoots has made.
-func (c *spanContext) readText() {
-	c.traceHigh, _ = parseHex64(c.text[traceAt:lowAt])
-	c.traceLow, _ = parseHex64(c.text[lowAt : spanAt-1])
-	c.span, _ = parseHex64(c.text[spanAt:spanEnd])
+func (c *spanContext) parseRootIDs() {
+	c.traceHigh, _ = parseHex64(c.rootTraceparent[traceIDOffset:traceIDLowOffset])
+	c.traceLow, _ = parseHex64(c.rootTraceparent[traceIDLowOffset : spanIDOffset-1])
+	c.id, _ = parseHex64(c.rootTraceparent[spanIDOffset:spanIDEnd])
 }
 
 // appendHex writes 16 digits.
-func appendHex(dst []byte, v uint64) {
-	binary.BigEndian.PutUint64(dst, hex8(uint32(v>>32)))
-	binary.BigEndian.PutUint64(dst[8:16], hex8(uint32(v))) //nolint:gosec // the lower half
+func putHex64(dst []byte, v uint64) {
+	binary.BigEndian.PutUint64(dst, hexDigits32(uint32(v>>32)))
+	binary.BigEndian.PutUint64(dst[8:16], hexDigits32(uint32(v))) //nolint:gosec // the lower half
 }
 
 // hex8 is a number's eight digits, the first one in the highest byte. They are made side by side: each request has two dozen and more of
 // them, in its id and in that of its trace.
-func hex8(v uint32) uint64 {
+func hexDigits32(v uint32) uint64 {
 	x := uint64(v)
 	x = (x | x<<16) & 0x0000ffff0000ffff
 	x = (x | x<<8) & 0x00ff00ff00ff00ff

@@ -13,23 +13,23 @@ import (
 
 // All headers of a request are parts of one string, and so are those of an answer. Spans that wait for a collector do not keep large heads
 // for the few words that they show.
-func TestSpansKeepNoHeads(t *testing.T) {
+func TestQueuedSpansDoNotRetainHeaderBlock(t *testing.T) {
 	t.Run("request", func(t *testing.T) {
-		keepsNoHead(t, func(r *telemetry.Record, head string) {
+		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
 			r.Method, r.Authority, r.Path, r.RequestID, r.HeaderBytesReceived = head[:3], head[3:10], head[10:30], head[30:66], uint64(len(head))
-			r.RequestHeaders = headers{"user-agent": head[70:80], "x-user": head[80:85]}
+			r.RequestHeaders = headerMap{"user-agent": head[70:80], "x-user": head[80:85]}
 		})
 	})
 	t.Run("answer", func(t *testing.T) {
-		keepsNoHead(t, func(r *telemetry.Record, head string) {
-			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headers{"grpc-status": head[:1], "grpc-message": head[1:20]}, uint64(len(head))
+		checkHeaderBlockIsReleased(t, func(r *telemetry.Record, head string) {
+			r.ResponseHeaders, r.UpstreamHeaderBytesReceived = headerMap{"grpc-status": head[:1], "grpc-message": head[1:20]}, uint64(len(head))
 		})
 	})
 }
 
-func keepsNoHead(t *testing.T, fill func(r *telemetry.Record, head string)) {
+func checkHeaderBlockIsReleased(t *testing.T, fill func(r *telemetry.Record, head string)) {
 	t.Helper()
-	p := NewProvider(options(func(string) (Dialer, error) {
+	p := NewProvider(testOptions(func(string) (Dialer, error) {
 		return func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() }, nil
 	}))
 	defer func() {
@@ -37,24 +37,24 @@ func keepsNoHead(t *testing.T, fill func(r *telemetry.Record, head string)) {
 		cancel()
 		p.Close(ctx)
 	}()
-	tr := newTracer(t, p, zipkinConfig(""))
-	forgotten := make(chan struct{})
+	tr := newTracer(t, p, zipkinTracingJSON(""))
+	collected := make(chan struct{})
 	func() {
 		memory := new([60 << 10]byte)
 		for i := range memory {
 			memory[i] = 'a'
 		}
-		runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, forgotten)
+		runtime.AddCleanup(memory, func(c chan struct{}) { close(c) }, collected)
 		head := unsafe.String(&memory[0], len(memory))
-		r := record()
+		r := sampleRecord()
 		fill(r, head)
-		s := tr.Start(headers{}, Sampled)
+		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(r, "")
 	}()
 	for range 100 {
 		runtime.GC()
 		select {
-		case <-forgotten:
+		case <-collected:
 			return
 		case <-time.After(10 * time.Millisecond):
 		}

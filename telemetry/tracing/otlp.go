@@ -20,12 +20,12 @@ import (
 )
 
 // reportOTel names the fields of an OpenTelemetryConfig that have no effect here.
-func reportOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
-	if s := c.GetSampler(); s != nil && rootsPerMinute(s) == 0 {
+func reportUnsupportedOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
+	if s := c.GetSampler(); s != nil && rootSpanLimit(s) == 0 {
 		report("sampler %s: not supported; using random_sampling", s.GetName())
 	}
 	for _, d := range c.GetResourceDetectors() {
-		if detector(d) == nil {
+		if lookupResourceDetector(d) == nil {
 			report("resource_detectors %s: not supported", d.GetName())
 		}
 	}
@@ -35,23 +35,23 @@ func reportOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
 }
 
 // newOTLP sends spans to an OpenTelemetry collector.
-func newOTLP(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, error) {
-	resource, err := otelResource(c, o)
+func newOTLPExporter(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, error) {
+	resource, err := buildOTelResource(c, o)
 	if err != nil {
 		return nil, fmt.Errorf("resource_detectors: %w", err)
 	}
-	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.collector())
+	to, err := otlp.New(c.GetGrpcService(), c.GetHttpService(), o.clientOptions())
 	if err != nil {
 		return nil, err
 	}
 	var scope *commonpb.InstrumentationScope
-	if enabled(c.GetSetInstrumentationScope()) {
+	if boolDefaultTrue(c.GetSetInstrumentationScope()) {
 		scope = &commonpb.InstrumentationScope{Name: "gowaypoint"}
 	}
-	return &exporter{timeout: to.Timeout, close: to.Close, send: func(ctx context.Context, batch []finished) error {
+	return &exporter{timeout: to.Timeout, close: to.Close, send: func(ctx context.Context, batch []finishedSpan) error {
 		spans := make([]*tracepb.Span, len(batch))
 		for i := range batch {
-			spans[i] = otelSpan(&batch[i])
+			spans[i] = toOTLPSpan(&batch[i])
 		}
 		return otlp.Traces(ctx, to, &coltracepb.ExportTraceServiceRequest{
 			ResourceSpans: []*tracepb.ResourceSpans{{Resource: resource, ScopeSpans: []*tracepb.ScopeSpans{{Scope: scope, Spans: spans}}}},
@@ -60,28 +60,28 @@ func newOTLP(c *tracev3.OpenTelemetryConfig, o *Options) (*exporter, error) {
 }
 
 // enabled reads a BoolValue whose absence means true.
-func enabled(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
+func boolDefaultTrue(v *wrapperspb.BoolValue) bool { return v == nil || v.GetValue() }
 
-func otelSpan(f *finished) *tracepb.Span {
+func toOTLPSpan(f *finishedSpan) *tracepb.Span {
 	s := &tracepb.Span{
-		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow), SpanId: binary.BigEndian.AppendUint64(nil, f.ctx.span),
+		TraceId: binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, f.ctx.traceHigh), f.ctx.traceLow), SpanId: binary.BigEndian.AppendUint64(nil, f.ctx.id),
 		Flags: uint32(trace.FlagsSampled) | uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_HAS_IS_REMOTE_MASK),
-		Name:  valid(f.name), // by tracing.operation it may have a header in it
-		Kind:  tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: nanos(f.start), EndTimeUnixNano: nanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
+		Name:  toValidUTF8(f.name), // by tracing.operation it may have a header in it
+		Kind:  tracepb.Span_SPAN_KIND_SERVER, StartTimeUnixNano: unixNanos(f.start), EndTimeUnixNano: unixNanos(f.start.Add(f.duration)), Status: &tracepb.Status{},
 	}
-	if f.ctx.parent != 0 {
-		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.ctx.parent)
+	if f.ctx.parentID != 0 {
+		s.ParentSpanId = binary.BigEndian.AppendUint64(nil, f.ctx.parentID)
 		s.Flags |= uint32(tracepb.SpanFlags_SPAN_FLAGS_CONTEXT_IS_REMOTE_MASK)
-		state, _ := trace.ParseTraceState(f.ctx.state) // a bad one is not exported
+		state, _ := trace.ParseTraceState(f.ctx.traceState) // a bad one is not exported
 		s.TraceState = state.String()
 	}
 	for _, t := range f.tags {
-		s.Attributes = append(s.Attributes, &commonpb.KeyValue{Key: t.name, Value: otelValue(t)})
+		s.Attributes = append(s.Attributes, &commonpb.KeyValue{Key: t.name, Value: toOTLPValue(t)})
 	}
 	for _, e := range f.events {
-		event := &tracepb.Span_Event{Name: e.name, TimeUnixNano: nanos(e.at)}
-		if e.took >= 0 {
-			event.Attributes = []*commonpb.KeyValue{{Key: "duration_us", Value: &commonpb.AnyValue{Value: &commonpb.AnyValue_IntValue{IntValue: e.took.Microseconds()}}}}
+		event := &tracepb.Span_Event{Name: e.name, TimeUnixNano: unixNanos(e.timestamp)}
+		if e.duration >= 0 {
+			event.Attributes = []*commonpb.KeyValue{{Key: "duration_us", Value: &commonpb.AnyValue{Value: &commonpb.AnyValue_IntValue{IntValue: e.duration.Microseconds()}}}}
 		}
 		s.Events = append(s.Events, event)
 	}
@@ -91,14 +91,14 @@ func otelSpan(f *finished) *tracepb.Span {
 	return s
 }
 
-func nanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
+func unixNanos(at time.Time) uint64 { return uint64(max(at.UnixNano(), 0)) }
 
 // valid is text as protobuf wants it, which refuses other bytes.
-func valid(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
+func toValidUTF8(text string) string { return strings.ToValidUTF8(text, "\uFFFD") }
 
 // otelValue keeps the type that the configuration asks for; a value that is not of that type, as Envoy reads it, stays text.
-func otelValue(t tag) *commonpb.AnyValue {
-	switch t.typed {
+func toOTLPValue(t spanTag) *commonpb.AnyValue {
+	switch t.valueType {
 	case tracingv3.CustomTag_INT:
 		if v, err := strconv.ParseInt(strings.TrimSpace(t.value), 10, 64); err == nil {
 			return &commonpb.AnyValue{Value: &commonpb.AnyValue_IntValue{IntValue: v}}
@@ -115,5 +115,5 @@ func otelValue(t tag) *commonpb.AnyValue {
 			return &commonpb.AnyValue{Value: &commonpb.AnyValue_BoolValue{BoolValue: false}}
 		}
 	}
-	return &commonpb.AnyValue{Value: &commonpb.AnyValue_StringValue{StringValue: valid(t.value)}}
+	return &commonpb.AnyValue{Value: &commonpb.AnyValue_StringValue{StringValue: toValidUTF8(t.value)}}
 }

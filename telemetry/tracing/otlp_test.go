@@ -18,23 +18,23 @@ import (
 )
 
 // picky is a collector that refuses one span of each batch.
-type picky struct {
+type partialSuccessCollector struct {
 	coltracepb.UnimplementedTraceServiceServer
 	t *testing.T
 }
 
-var allButOne = &coltracepb.ExportTraceServiceResponse{PartialSuccess: &coltracepb.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"}}
+var oneSpanRejectedResponse = &coltracepb.ExportTraceServiceResponse{PartialSuccess: &coltracepb.ExportTracePartialSuccess{RejectedSpans: 1, ErrorMessage: "too old"}}
 
-func (p *picky) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
-	return allButOne, nil
+func (p *partialSuccessCollector) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+	return oneSpanRejectedResponse, nil
 }
 
-func (p *picky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (p *partialSuccessCollector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.String() != "/v1/traces?key=a%20b&c" {
 		p.t.Errorf("asked for %s", r.URL)
 	}
 	w.Header().Set("Content-Type", "application/x-protobuf")
-	b, err := proto.Marshal(allButOne)
+	b, err := proto.Marshal(oneSpanRejectedResponse)
 	if err != nil {
 		p.t.Error(err)
 	}
@@ -42,17 +42,17 @@ func (p *picky) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // Of a batch that a collector takes in part, the part is counted; and a query in the collector's path is sent.
-func TestPartialSuccess(t *testing.T) {
+func TestOTLPPartialSuccessIsCounted(t *testing.T) {
 	for name, c := range map[string]struct {
-		start  func(*picky) string
+		start  func(*partialSuccessCollector) string
 		config string
 	}{
-		"http": {func(p *picky) string {
+		"http": {func(p *partialSuccessCollector) string {
 			s := httptest.NewServer(p)
 			p.t.Cleanup(s.Close)
 			return s.Listener.Addr().String()
 		}, `"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces?key=a%20b&c","cluster":"c","timeout":"3s"}}`},
-		"grpc": {func(p *picky) string {
+		"grpc": {func(p *partialSuccessCollector) string {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				p.t.Fatal(err)
@@ -65,11 +65,11 @@ func TestPartialSuccess(t *testing.T) {
 		}, `"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := NewProvider(options(dialTo(c.start(&picky{t: t}))))
-			tr := newTracer(t, p, otelConfig(c.config))
+			p := NewProvider(testOptions(dialTo(c.start(&partialSuccessCollector{t: t}))))
+			tr := newTracer(t, p, otelTracingJSON(c.config))
 			for range 10 {
-				s := tr.Start(headers{}, Sampled)
-				s.Finish(record(), "op")
+				s := tr.Start(headerMap{}, Sampled)
+				s.Finish(sampleRecord(), "op")
 			}
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 9, Failed: 1}) {
@@ -80,30 +80,30 @@ func TestPartialSuccess(t *testing.T) {
 }
 
 // A collector that is not there yet gets the batch as soon as it is, over each protocol.
-func TestCollectorComesLate(t *testing.T) {
+func TestSpansDeliveredToLateCollector(t *testing.T) {
 	for name, config := range map[string]string{
-		"Zipkin":         zipkinConfig(""),
-		"OTLP over HTTP": otelConfig(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`),
-		"OTLP over gRPC": otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`),
+		"Zipkin":         zipkinTracingJSON(""),
+		"OTLP over HTTP": otelTracingJSON(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`),
+		"OTLP over gRPC": otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			there := &restarting{}
-			there.asked.Store(1) // it is in order from the start
-			web, rpc := httptest.NewServer(there), grpc.NewServer()
+			collector := &restartingCollector{}
+			collector.requestCount.Store(1) // it is in order from the start
+			web, rpc := httptest.NewServer(collector), grpc.NewServer()
 			defer web.Close()
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
 				t.Fatal(err)
 			}
-			coltracepb.RegisterTraceServiceServer(rpc, there)
+			coltracepb.RegisterTraceServiceServer(rpc, collector)
 			go func() { _ = rpc.Serve(l) }() // ends with Stop
 			defer rpc.Stop()
 			addr, dials := web.Listener.Addr().String(), 0
 			if name == "OTLP over gRPC" {
 				addr = l.Addr().String()
 			}
-			p := NewProvider(options(func(string) (Dialer, error) {
+			p := NewProvider(testOptions(func(string) (Dialer, error) {
 				return func(ctx context.Context) (net.Conn, error) {
 					if dials++; dials < 3 {
 						addr := "127.0.0.1:1" // where nobody listens
@@ -112,8 +112,8 @@ func TestCollectorComesLate(t *testing.T) {
 					return (&net.Dialer{}).DialContext(ctx, "tcp", addr)
 				}, nil
 			}))
-			s := newTracer(t, p, config).Start(headers{}, Sampled)
-			s.Finish(record(), "op")
+			s := newTracer(t, p, config).Start(headerMap{}, Sampled)
+			s.Finish(sampleRecord(), "op")
 			closeProvider(t, p)
 			if got := p.Counts(); got != (Counts{Sent: 1}) {
 				t.Errorf("counts %+v after %d attempts to connect", got, dials)
@@ -123,30 +123,30 @@ func TestCollectorComesLate(t *testing.T) {
 }
 
 // A connection on which nothing is answered is given up for another.
-func TestSilentConnectionIsGivenUp(t *testing.T) {
+func TestUnresponsiveConnectionIsReplaced(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	there, rpc := &restarting{}, grpc.NewServer()
-	there.asked.Store(1)
-	coltracepb.RegisterTraceServiceServer(rpc, there)
+	collector, rpc := &restartingCollector{}, grpc.NewServer()
+	collector.requestCount.Store(1)
+	coltracepb.RegisterTraceServiceServer(rpc, collector)
 	go func() { _ = rpc.Serve(l) }() // ends with Stop
 	defer rpc.Stop()
 	dials := 0
-	p := NewProvider(options(func(string) (Dialer, error) {
+	p := NewProvider(testOptions(func(string) (Dialer, error) {
 		return func(ctx context.Context) (net.Conn, error) {
 			c, err := (&net.Dialer{}).DialContext(ctx, "tcp", l.Addr().String())
 			if dials++; dials == 1 {
-				c = deaf{c}
+				c = blackholeConn{c}
 			}
 			return c, err
 		}, nil
 	}))
-	tr := newTracer(t, p, otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"},"timeout":"0.5s"}`))
+	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"},"timeout":"0.5s"}`))
 	for deadline := time.Now().Add(time.Minute); p.Counts().Sent == 0; time.Sleep(10 * time.Millisecond) {
-		s := tr.Start(headers{}, Sampled)
-		s.Finish(record(), "op")
+		s := tr.Start(headerMap{}, Sampled)
+		s.Finish(sampleRecord(), "op")
 		if time.Now().After(deadline) {
 			t.Fatalf("counts %+v after %d connections", p.Counts(), dials)
 		}
@@ -155,9 +155,9 @@ func TestSilentConnectionIsGivenUp(t *testing.T) {
 }
 
 // deaf is a connection whose peer gets nothing once HTTP/2 is agreed on.
-type deaf struct{ net.Conn }
+type blackholeConn struct{ net.Conn }
 
-func (d deaf) Write(b []byte) (int, error) {
+func (d blackholeConn) Write(b []byte) (int, error) {
 	if len(b) > 200 { // more than preface and settings
 		return len(b), nil
 	}
@@ -169,7 +169,7 @@ func TestResourceDetectors(t *testing.T) {
 	files := map[string]string{
 		dynatraceFiles[0]: "/run/dynatrace/1\n", "/run/dynatrace/1": "dt.entity.host=HOST-1\nodd\nteam=dynatrace\n", dynatraceFiles[2]: "dt.zone=a=b\ndt.smartscape.host=H\n",
 	}
-	o := options(nil)
+	o := testOptions(nil)
 	o.ReadFile = func(name string) ([]byte, error) {
 		if text, ok := files[name]; ok {
 			return []byte(text), nil
@@ -186,7 +186,7 @@ func TestResourceDetectors(t *testing.T) {
 		`+kind+`DynatraceResourceDetectorConfig"}},`+kind+`EnvironmentResourceDetectorConfig"}}]}`), c); err != nil {
 		t.Fatal(err)
 	}
-	res, err := otelResource(c, &o)
+	res, err := buildOTelResource(c, &o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -203,28 +203,28 @@ func TestResourceDetectors(t *testing.T) {
 
 // With the sampler of Dynatrace, of which istiod says that all requests are sampled, no more traces begin than it allows; those that a caller
 // has begun go on.
-func TestRootsPerMinute(t *testing.T) {
-	p := NewProvider(options(dialTo("127.0.0.1:1")))
+func TestDynatraceSamplerLimitsRootSpans(t *testing.T) {
+	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	sampler := `{"name":"envoy.tracers.opentelemetry.samplers.dynatrace","typed_config":{"@type":"type.googleapis.com/envoy.extensions.tracers.opentelemetry.samplers.v3.DynatraceSamplerConfig","tenant":"a","root_spans_per_minute":100}}`
-	tr := newTracer(t, p, otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":`+sampler))
-	begun, goOn := 0, 0
+	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":`+sampler))
+	begun, continued := 0, 0
 	for range 5000 {
-		if s := tr.Start(headers{}, Sampled); s.Sampled() {
+		if s := tr.Start(headerMap{}, Sampled); s.Sampled() {
 			begun++
 		}
-		if s := tr.Start(headers{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, Sampled); s.Sampled() {
-			goOn++
+		if s := tr.Start(headerMap{"traceparent": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}, Sampled); s.Sampled() {
+			continued++
 		}
 	}
-	if begun < 50 || begun > 300 || goOn != 5000 { // the minute may end meanwhile
-		t.Errorf("%d traces begin, %d go on", begun, goOn)
+	if begun < 50 || begun > 300 || continued != 5000 { // the minute may end meanwhile
+		t.Errorf("%d traces begin, %d go on", begun, continued)
 	}
 
-	var r roots
+	var r rootSpanLimiter
 	count := func(at time.Time, requests int) (n int) {
 		for range requests {
-			if r.take(1000, at, random64()) {
+			if r.shouldSample(1000, at, randomID()) {
 				n++
 			}
 		}

@@ -6,12 +6,12 @@ import (
 )
 
 func TestPathTagIsTruncated(t *testing.T) {
-	p := NewProvider(options(dialTo(startZipkin(t).Listener.Addr().String())))
+	p := NewProvider(testOptions(dialTo(startZipkin(t).Listener.Addr().String())))
 	defer closeProvider(t, p)
-	tracer := newTracer(t, p, strings.Replace(zipkinConfig(""), "{", `{"max_path_tag_length": 4, `, 1))
-	r := record()
+	tracer := newTracer(t, p, strings.Replace(zipkinTracingJSON(""), "{", `{"max_path_tag_length": 4, `, 1))
+	r := sampleRecord()
 	r.Path = "/orders/42"
-	if got, want := tracer.url(r, ""), r.Scheme+"://"+r.Authority+"/ord"; got != want {
+	if got, want := tracer.urlTagValue(r, ""), r.Scheme+"://"+r.Authority+"/ord"; got != want {
 		t.Errorf("http.url = %q, want %q", got, want)
 	}
 }

@@ -39,7 +39,7 @@ type Options struct {
 }
 
 // collector is what a way to a collector takes from the process.
-func (o *Options) collector() httpservice.Options {
+func (o *Options) clientOptions() httpservice.Options {
 	return httpservice.Options{Dial: o.Dial, Format: o.Format}
 }
 
@@ -57,8 +57,8 @@ type Provider struct {
 
 	mu        sync.Mutex
 	exporters map[string]*sharedExporter
-	said      map[string]time.Time // what refused has written to the log, and when
-	closing   sync.WaitGroup       // exporters that nobody uses any more, still sending
+	warnedAt  map[string]time.Time // what refused has written to the log, and when
+	draining  sync.WaitGroup       // exporters that nobody uses any more, still sending
 }
 
 // NewProvider returns a provider without exporters.
@@ -69,7 +69,7 @@ func NewProvider(o Options) *Provider {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, said: map[string]time.Time{}}
+	return &Provider{opts: o, exporters: map[string]*sharedExporter{}, warnedAt: map[string]time.Time{}}
 }
 
 // Counts are the counters for metrics.
@@ -79,33 +79,33 @@ func (p *Provider) Counts() Counts {
 
 // exporter sends spans to a collector; see [delivery.QueueOptions].
 type exporter struct {
-	send    func(ctx context.Context, batch []finished) error
+	send    func(ctx context.Context, batch []finishedSpan) error
 	close   func()
 	timeout time.Duration
 }
 
 // newQueue makes the queue of an exporter. Half the 4 MiB that a gRPC server takes by default are 500 spans of 4 KiB, and a client that sends long headers does not cost
 // the others their spans. Batches grow so far while spans wait: a busy proxy takes tens of milliseconds for a round trip to a collector.
-func newQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finished] {
-	return delivery.NewQueue(delivery.QueueOptions[finished]{
-		Send: out.send, Close: out.close, Size: finished.size, Timeout: out.timeout,
-		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: batchSize, Bytes: 2 << 20}, Message: delivery.Load{Items: 500, Bytes: 2 << 20},
+func newSpanQueue(out *exporter, size int, counts *delivery.Counts, log *slog.Logger) *delivery.Queue[finishedSpan] {
+	return delivery.NewQueue(delivery.QueueOptions[finishedSpan]{
+		Send: out.send, Close: out.close, Size: finishedSpan.size, Timeout: out.timeout,
+		Buffer: delivery.Load{Items: size, Bytes: 16 << 20}, Batch: delivery.Load{Items: spanBatchSize, Bytes: 2 << 20}, Message: delivery.Load{Items: 500, Bytes: 2 << 20},
 		Flush: time.Second, Idle: 5 * time.Minute, Counts: counts, Losses: delivery.Losses{Log: log, What: "spans", Where: "the trace collector"},
 	})
 }
 
-const batchSize = 100 // spans: some 100 KiB
+const spanBatchSize = 100 // spans: some 100 KiB
 
 // sharedExporter is an exporter with its queue, used by every tracer that has this configuration.
 type sharedExporter struct {
-	*delivery.Queue[finished]
-	key   string
-	users int // guarded by Provider.mu
-	roots roots
+	*delivery.Queue[finishedSpan]
+	configKey   string
+	refCount    int // guarded by Provider.mu
+	rootLimiter rootSpanLimiter
 }
 
 // acquire finds or makes the exporter of a provider's configuration.
-func (p *Provider) acquire(c *tracev3.Tracing_Http, start func() (*exporter, error)) (*sharedExporter, error) {
+func (p *Provider) acquireExporter(c *tracev3.Tracing_Http, start func() (*exporter, error)) (*sharedExporter, error) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(c.GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -120,22 +120,22 @@ func (p *Provider) acquire(c *tracev3.Tracing_Http, start func() (*exporter, err
 			return nil, err
 		}
 		log := p.opts.Log.With("provider", c.GetName(), "cluster", collectorCluster(c.GetTypedConfig()))
-		e = &sharedExporter{Queue: newQueue(out, p.opts.Queue, &p.counts, log), key: key}
+		e = &sharedExporter{Queue: newSpanQueue(out, p.opts.Queue, &p.counts, log), configKey: key}
 		p.exporters[key] = e
 	}
-	e.users++
+	e.refCount++
 	return e, nil
 }
 
 // release lets go of an exporter, which sends what it still has when nobody else uses it.
-func (p *Provider) release(e *sharedExporter) {
+func (p *Provider) releaseExporter(e *sharedExporter) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if e.users--; e.users > 0 || p.exporters[e.key] != e { // used, or closed already
+	if e.refCount--; e.refCount > 0 || p.exporters[e.configKey] != e { // used, or closed already
 		return
 	}
-	delete(p.exporters, e.key)
-	p.closing.Go(func() { e.Stop(context.Background()) }) // sends the rest; each request has its own timeout
+	delete(p.exporters, e.configKey)
+	p.draining.Go(func() { e.Stop(context.Background()) }) // sends the rest; each request has its own timeout
 }
 
 // Close sends what is queued, for as long as ctx allows, and stops all exporters. Spans that come later are dropped.
@@ -150,7 +150,7 @@ func (p *Provider) Close(ctx context.Context) {
 	}
 	wg.Wait()
 	done := make(chan struct{})
-	go func() { p.closing.Wait(); close(done) }()
+	go func() { p.draining.Wait(); close(done) }()
 	select {
 	case <-done:
 	case <-ctx.Done():

@@ -22,8 +22,8 @@ const (
 )
 
 const (
-	uuidLength     = 36
-	reasonPosition = 14 // the version digit of the UUID: "xxxxxxxx-xxxx-4xxx-…"
+	uuidLength       = 36
+	reasonDigitIndex = 14 // the version digit of the UUID: "xxxxxxxx-xxxx-4xxx-…"
 )
 
 var reasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', ClientForced: 'b'}
@@ -31,23 +31,23 @@ var reasonDigits = [...]byte{NotTraced: '4', Sampled: '9', ServiceForced: 'a', C
 // randomness is ChaCha8 with a seed from crypto/rand, one generator per core. A request id must not be guessable from others,
 // which this generator promises (C2SP chacha8rand: its state does not follow from its output, nor past output from its state);
 // crypto/rand itself costs ten times as much, and would be a tenth of what a request may cost.
-var randomness = sync.Pool{New: func() any {
+var rngPool = sync.Pool{New: func() any {
 	var seed [32]byte
 	_, _ = crand.Read(seed[:]) // never fails (crypto/rand)
 	return rand.NewChaCha8(seed)
 }}
 
-var requestIDs = newStock(uuidLength, newRequestIDs)
+var requestIDPool = newIDPool(uuidLength, generateRequestIDs)
 
 // NewRequestID makes a random UUID (RFC 9562 version 4) for x-request-id.
-func NewRequestID() string { return requestIDs.take() }
+func NewRequestID() string { return requestIDPool.nextID() }
 
-func newRequestIDs(g *rand.ChaCha8) string {
-	var text [idsAtOnce * uuidLength]byte
-	for i := range idsAtOnce {
+func generateRequestIDs(g *rand.ChaCha8) string {
+	var text [idsPerBatch * uuidLength]byte
+	for i := range idsPerBatch {
 		var digits [32]byte
-		appendHex(digits[:16], g.Uint64()&^0xf000|0x4000)           // version 4
-		appendHex(digits[16:], g.Uint64()<<2>>2|0x8000000000000000) // the variant of RFC 9562
+		putHex64(digits[:16], g.Uint64()&^0xf000|0x4000)           // version 4
+		putHex64(digits[16:], g.Uint64()<<2>>2|0x8000000000000000) // the variant of RFC 9562
 		s := text[i*uuidLength:][:uuidLength]
 		copy(s[0:8], digits[0:8])
 		copy(s[9:13], digits[8:12])
@@ -100,7 +100,7 @@ func ReasonOf(id string) Reason {
 		return NotTraced
 	}
 	for r := Sampled; r <= ClientForced; r++ {
-		if id[reasonPosition] == reasonDigits[r] {
+		if id[reasonDigitIndex] == reasonDigits[r] {
 			return r
 		}
 	}
@@ -109,14 +109,14 @@ func ReasonOf(id string) Reason {
 
 // WithReason writes the reason into a request id. An id that is no UUID, or has the reason already, is returned as it is.
 func WithReason(id string, r Reason) string {
-	if len(id) != uuidLength || id[reasonPosition] == reasonDigits[r] {
+	if len(id) != uuidLength || id[reasonDigitIndex] == reasonDigits[r] {
 		return id
 	}
-	return id[:reasonPosition] + string(reasonDigits[r]) + id[reasonPosition+1:]
+	return id[:reasonDigitIndex] + string(reasonDigits[r]) + id[reasonDigitIndex+1:]
 }
 
 // hexValues are the values of hexadecimal digits; -1: it is none.
-var hexValues = func() (t [256]int8) {
+var hexDigitValues = func() (t [256]int8) {
 	for i := range t {
 		t[i] = -1
 	}
@@ -130,12 +130,12 @@ var hexValues = func() (t [256]int8) {
 }()
 
 // sample is the number from 0 to 9999 that a request id stands for; ok is false if its first eight characters are not hex.
-func sample(id string) (n uint64, ok bool) {
+func samplingValue(id string) (n uint64, ok bool) {
 	if len(id) < 8 {
 		return 0, false
 	}
 	for _, c := range []byte(id[:8]) {
-		v := hexValues[c]
+		v := hexDigitValues[c]
 		if v < 0 {
 			return 0, false
 		}

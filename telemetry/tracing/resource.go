@@ -17,16 +17,16 @@ import (
 )
 
 // otelResource is what we are: service.name, the SDK, and what the detectors find, later ones over earlier ones.
-func otelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resource, error) {
+func buildOTelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resource, error) {
 	attributes := map[string]string{}
-	if enabled(c.GetSetTelemetrySdkResourceAttributes()) {
+	if boolDefaultTrue(c.GetSetTelemetrySdkResourceAttributes()) {
 		attributes["telemetry.sdk.name"], attributes["telemetry.sdk.language"], attributes["telemetry.sdk.version"] = "opentelemetry", "go", otel.Version()
 	}
-	if enabled(c.GetSetServiceNameResourceAttribute()) {
-		attributes["service.name"] = or(c.GetServiceName(), "unknown_service:envoy") // Envoy's default
+	if boolDefaultTrue(c.GetSetServiceNameResourceAttribute()) {
+		attributes["service.name"] = firstNonEmpty(c.GetServiceName(), "unknown_service:envoy") // Envoy's default
 	}
 	for _, d := range c.GetResourceDetectors() {
-		detect := detector(d)
+		detect := lookupResourceDetector(d)
 		if detect == nil {
 			continue // reportOTel has said so
 		}
@@ -40,14 +40,14 @@ func otelResource(c *tracev3.OpenTelemetryConfig, o *Options) (*resourcepb.Resou
 	}
 	r := &resourcepb.Resource{}
 	for _, name := range slices.Sorted(maps.Keys(attributes)) {
-		r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: valid(name), Value: otelValue(tag{value: attributes[name]})})
+		r.Attributes = append(r.Attributes, &commonpb.KeyValue{Key: toValidUTF8(name), Value: toOTLPValue(spanTag{value: attributes[name]})})
 	}
 	return r, nil
 }
 
 // detector finds one of Envoy's resource detectors by the type of its configuration, or, where that is left out, by its name. nil:
 // there is none.
-func detector(c *corev3.TypedExtensionConfig) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
+func lookupResourceDetector(c *corev3.TypedExtensionConfig) func(*corev3.TypedExtensionConfig, *Options) ([][2]string, error) {
 	name := strings.TrimPrefix(c.GetName(), "envoy.tracers.opentelemetry.resource_detectors.")
 	is := func(m proto.Message, short string) bool {
 		return c.GetTypedConfig().MessageIs(m) || c.GetTypedConfig() == nil && name == short
@@ -69,7 +69,7 @@ func detectEnvironment(_ *corev3.TypedExtensionConfig, o *Options) ([][2]string,
 		return nil, nil
 	}
 	list, _ := o.Format.Env("OTEL_RESOURCE_ATTRIBUTES")
-	return pairs(list, ","), nil
+	return parseKeyValuePairs(list, ","), nil
 }
 
 // dynatraceFiles are there where Dynatrace's agent or operator is. What the first contains is another file's name.
@@ -91,7 +91,7 @@ func detectDynatrace(_ *corev3.TypedExtensionConfig, o *Options) (found [][2]str
 			text, err = read(strings.TrimSpace(string(text)))
 		}
 		if err == nil {
-			found = append(found, pairs(string(text), "\n")...)
+			found = append(found, parseKeyValuePairs(string(text), "\n")...)
 		}
 	}
 	return found, nil
@@ -112,7 +112,7 @@ func detectStatic(c *corev3.TypedExtensionConfig, _ *Options) (found [][2]string
 }
 
 // pairs reads a list of name=value. As in Envoy, one that is not of that form is left out, be it for a second "=".
-func pairs(list, separator string) (all [][2]string) {
+func parseKeyValuePairs(list, separator string) (all [][2]string) {
 	for pair := range strings.SplitSeq(list, separator) {
 		k, v, ok := strings.Cut(pair, "=")
 		if k, v = strings.TrimSpace(k), strings.TrimSpace(v); ok && k != "" && v != "" && !strings.Contains(v, "=") {

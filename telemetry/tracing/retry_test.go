@@ -15,60 +15,60 @@ import (
 )
 
 // restarting is a collector that cannot take the first batch.
-type restarting struct {
+type restartingCollector struct {
 	coltracepb.UnimplementedTraceServiceServer
-	asked atomic.Int32
+	requestCount atomic.Int32
 }
 
-func (r *restarting) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
-	if r.asked.Add(1) == 1 {
+func (r *restartingCollector) Export(context.Context, *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+	if r.requestCount.Add(1) == 1 {
 		return nil, status.Error(codes.Unavailable, "starting")
 	}
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
 
-func (r *restarting) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	if r.asked.Add(1) == 1 {
+func (r *restartingCollector) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if r.requestCount.Add(1) == 1 {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 }
 
 // A collector that is restarting gets the batch again, over each protocol, and nothing is lost.
-func TestCollectorRestarts(t *testing.T) {
-	overHTTP := func(t *testing.T) (*restarting, string) {
-		r := &restarting{}
+func TestBatchIsRetriedAfterCollectorRestart(t *testing.T) {
+	overHTTP := func(t *testing.T) (*restartingCollector, string) {
+		r := &restartingCollector{}
 		s := httptest.NewServer(r)
 		t.Cleanup(s.Close)
 		return r, s.Listener.Addr().String()
 	}
-	overGRPC := func(t *testing.T) (*restarting, string) {
+	overGRPC := func(t *testing.T) (*restartingCollector, string) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, s := &restarting{}, grpc.NewServer()
+		r, s := &restartingCollector{}, grpc.NewServer()
 		coltracepb.RegisterTraceServiceServer(s, r)
 		go func() { _ = s.Serve(l) }() // ends with Stop
 		t.Cleanup(s.Stop)
 		return r, l.Addr().String()
 	}
 	for name, c := range map[string]struct {
-		start  func(*testing.T) (*restarting, string)
+		start  func(*testing.T) (*restartingCollector, string)
 		config string
 	}{
-		"Zipkin":         {overHTTP, zipkinConfig("")},
-		"OTLP over HTTP": {overHTTP, otelConfig(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`)},
-		"OTLP over gRPC": {overGRPC, otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)},
+		"Zipkin":         {overHTTP, zipkinTracingJSON("")},
+		"OTLP over HTTP": {overHTTP, otelTracingJSON(`"http_service":{"http_uri":{"uri":"otel.example.com/v1/traces","cluster":"c","timeout":"3s"}}`)},
+		"OTLP over gRPC": {overGRPC, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r, addr := c.start(t)
-			p := NewProvider(options(dialTo(addr)))
-			span := newTracer(t, p, c.config).Start(headers{}, Sampled)
-			span.Finish(record(), "op")
+			p := NewProvider(testOptions(dialTo(addr)))
+			span := newTracer(t, p, c.config).Start(headerMap{}, Sampled)
+			span.Finish(sampleRecord(), "op")
 			closeProvider(t, p)
-			if got := p.Counts(); got != (Counts{Sent: 1}) || r.asked.Load() != 2 {
-				t.Errorf("counts %+v, asked %d times", got, r.asked.Load())
+			if got := p.Counts(); got != (Counts{Sent: 1}) || r.requestCount.Load() != 2 {
+				t.Errorf("counts %+v, asked %d times", got, r.requestCount.Load())
 			}
 		})
 	}

@@ -14,7 +14,7 @@ const defaultRootsPerMinute = 1000
 
 // rootsPerMinute is how many traces may begin here in a minute by the sampler of Dynatrace; 0: any number. With that sampler istiod has all
 // requests sampled, and leaves it to the sampler to be choosy.
-func rootsPerMinute(s *corev3.TypedExtensionConfig) uint32 {
+func rootSpanLimit(s *corev3.TypedExtensionConfig) uint32 {
 	c := &samplersv3.DynatraceSamplerConfig{}
 	if !s.GetTypedConfig().MessageIs(c) || s.GetTypedConfig().UnmarshalTo(c) != nil {
 		return 0
@@ -23,11 +23,11 @@ func rootsPerMinute(s *corev3.TypedExtensionConfig) uint32 {
 }
 
 // roots counts the requests of a minute that a trace could begin with. The zero roots is usable, by any number of goroutines.
-type roots struct{ minute, count atomic.Int64 }
+type rootSpanLimiter struct{ minute, count atomic.Int64 }
 
 // take tells whether a trace begins. Of the first requests of a minute all do, up to half of what is allowed; of as many again half of them
 // do, then a quarter, and so on. random is the trace's, of which the lowest bits decide.
-func (r *roots) take(perMinute uint32, now time.Time, random uint64) bool {
+func (r *rootSpanLimiter) shouldSample(perMinute uint32, now time.Time, random uint64) bool {
 	minute := now.Unix() / 60
 	if last := r.minute.Load(); last != minute && r.minute.CompareAndSwap(last, minute) {
 		r.count.Store(0)

@@ -11,16 +11,16 @@ import (
 )
 
 // tag is a name and a value; typed is how an exporter that knows types shows it.
-type tag struct {
+type spanTag struct {
 	name, value string
-	typed       tracingv3.CustomTag_ValueType
+	valueType   tracingv3.CustomTag_ValueType
 }
 
 // makeTags are Envoy's standard tags, the configured ones, which win over standard ones of the same name, and those of a gRPC answer,
 // which win over both: as in Envoy. failed is the status of an OpenTelemetry span.
-func (t *Tracer) makeTags(r *telemetry.Record) (tags []tag, failed bool) {
-	tags = make([]tag, 0, 24+len(t.tags))
-	add := func(name, value string) { tags = append(tags, tag{name: name, value: value}) }
+func (t *Tracer) buildTags(r *telemetry.Record) (tags []spanTag, failed bool) {
+	tags = make([]spanTag, 0, 24+len(t.customTags))
+	add := func(name, value string) { tags = append(tags, spanTag{name: name, value: value}) }
 	header := func(h telemetry.Headers, name string) string {
 		if h == nil {
 			return ""
@@ -43,12 +43,12 @@ func (t *Tracer) makeTags(r *telemetry.Record) (tags []tag, failed bool) {
 	ifSet("node_id", t.provider.opts.NodeID)
 	ifSet("zone", t.provider.opts.Zone)
 	ifSet("guid:x-request-id", r.RequestID)
-	add("http.url", t.url(r, header(r.RequestHeaders, "x-envoy-original-path")))
+	add("http.url", t.urlTagValue(r, header(r.RequestHeaders, "x-envoy-original-path")))
 	add("http.method", r.Method)
 	add("downstream_cluster", dash(header(r.RequestHeaders, "x-envoy-downstream-service-cluster")))
 	add("user_agent", dash(header(r.RequestHeaders, "user-agent")))
 	add("http.protocol", dash(string(r.Protocol)))
-	if a := peerAddress(r); a.IsValid() {
+	if a := directPeerAddress(r); a.IsValid() {
 		add("peer.address", a.Addr().String())
 	}
 	ifSet("guid:x-client-trace-id", header(r.RequestHeaders, "x-client-trace-id"))
@@ -69,7 +69,7 @@ func (t *Tracer) makeTags(r *telemetry.Record) (tags []tag, failed bool) {
 	}
 	if r.UpstreamCluster != "" {
 		add("upstream_cluster", r.UpstreamCluster)
-		add("upstream_cluster.name", or(r.UpstreamClusterAlt, r.UpstreamCluster))
+		add("upstream_cluster.name", firstNonEmpty(r.UpstreamClusterAlt, r.UpstreamCluster))
 	}
 	add("http.status_code", strconv.Itoa(r.ResponseCode))
 	add("response_size", strconv.FormatUint(r.BytesSent, 10))
@@ -89,24 +89,24 @@ func (t *Tracer) makeTags(r *telemetry.Record) (tags []tag, failed bool) {
 	if failed || r.ResponseCode == 0 {
 		add(errorTag, yes)
 	}
-	for i := range t.tags {
-		if v, ok := t.tags[i].Value(r); ok {
-			custom := tag{t.tags[i].Name, v, t.tags[i].Type}
-			tags, failed = set(tags, custom), custom.fails(failed)
+	for i := range t.customTags {
+		if v, ok := t.customTags[i].Value(r); ok {
+			custom := spanTag{t.customTags[i].Name, v, t.customTags[i].Type}
+			tags, failed = setTag(tags, custom), custom.updateErrorStatus(failed)
 		}
 	}
-	answer := r.ResponseTrailers
-	if header(answer, "grpc-status") == "" {
-		answer = r.ResponseHeaders
+	statusBlock := r.ResponseTrailers
+	if header(statusBlock, "grpc-status") == "" {
+		statusBlock = r.ResponseHeaders
 	}
-	if status := header(answer, "grpc-status"); status != "" { // to gRPC-Web, too, and to whatever else gets one
-		code := tag{name: "grpc.status_code", value: status}
-		tags, failed = set(tags, code), code.fails(failed)
-		if message := header(answer, "grpc-message"); message != "" {
-			tags = set(tags, tag{name: "grpc.message", value: message})
+	if status := header(statusBlock, "grpc-status"); status != "" { // to gRPC-Web, too, and to whatever else gets one
+		code := spanTag{name: "grpc.status_code", value: status}
+		tags, failed = setTag(tags, code), code.updateErrorStatus(failed)
+		if message := header(statusBlock, "grpc-message"); message != "" {
+			tags = setTag(tags, spanTag{name: "grpc.message", value: message})
 		}
 		if code, err := strconv.Atoi(status); err == nil && telemetry.ServerError(code) {
-			tags = set(tags, tag{name: errorTag, value: yes})
+			tags = setTag(tags, spanTag{name: errorTag, value: yes})
 		}
 	}
 	return tags, failed
@@ -114,19 +114,19 @@ func (t *Tracer) makeTags(r *telemetry.Record) (tags []tag, failed bool) {
 
 // fails is what a tag makes of an OpenTelemetry span's status. Envoy goes by the codes, whoever has set them, and not by the tag "error",
 // which a request has, too, whose client left before there was an answer: that is no failure of the server's.
-func (t *tag) fails(before bool) bool {
+func (t *spanTag) updateErrorStatus(wasFailed bool) bool {
 	switch t.name {
 	case "http.status_code":
 		code, err := strconv.Atoi(t.value)
-		return before || err == nil && code >= 500
+		return wasFailed || err == nil && code >= 500
 	case "grpc.status_code":
 		code, err := strconv.Atoi(t.value)
 		return err == nil && telemetry.ServerError(code) && code != 8 // who asks for too much may be to blame himself
 	}
-	return before
+	return wasFailed
 }
 
-func set(tags []tag, t tag) []tag {
+func setTag(tags []spanTag, t spanTag) []spanTag {
 	for i := range tags {
 		if tags[i].name == t.name {
 			tags[i] = t
@@ -137,22 +137,22 @@ func set(tags []tag, t tag) []tag {
 }
 
 // url is what http.url shows: the path that the client asked for, cut to max_path_tag_length.
-func (t *Tracer) url(r *telemetry.Record, original string) string {
-	path := or(original, r.Path)
-	if len(path) > t.maxPath {
-		path = path[:t.maxPath]
+func (t *Tracer) urlTagValue(r *telemetry.Record, originalPath string) string {
+	path := firstNonEmpty(originalPath, r.Path)
+	if len(path) > t.maxPathLength {
+		path = path[:t.maxPathLength]
 	}
 	return r.Scheme + "://" + r.Authority + path
 }
 
-func peerAddress(r *telemetry.Record) netip.AddrPort {
+func directPeerAddress(r *telemetry.Record) netip.AddrPort {
 	if r.DownstreamDirectRemote.IsValid() {
 		return r.DownstreamDirectRemote
 	}
 	return r.DownstreamRemote
 }
 
-func or(a, b string) string {
+func firstNonEmpty(a, b string) string {
 	if a != "" {
 		return a
 	}

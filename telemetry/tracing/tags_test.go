@@ -8,28 +8,28 @@ import (
 
 // A grpc-status is on the span whoever asked: gRPC, gRPC-Web or a browser. The one in the trailers counts, and what Envoy calls the
 // server's fault is an error.
-func TestGRPCTags(t *testing.T) {
-	p := NewProvider(options(dialTo("127.0.0.1:1")))
+func TestGRPCStatusTags(t *testing.T) {
+	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
-	tr := newTracer(t, p, zipkinConfig(""))
+	tr := newTracer(t, p, zipkinTracingJSON(""))
 	for _, c := range []struct {
-		head, trailer         headers
+		head, trailer         headerMap
 		status, message, fail string
 	}{
-		{head: headers{"content-type": "application/json"}},
-		{head: headers{"grpc-status": "13", "grpc-message": "so it is"}, status: "13", message: "so it is", fail: "true"},
-		{head: headers{"grpc-status": "0"}, trailer: headers{"grpc-status": "5"}, status: "5"},
-		{head: headers{"grpc-status": "2"}, trailer: headers{"checksum": "1"}, status: "2", fail: "true"},
-		{head: headers{"grpc-status": "odd"}, status: "odd"},
-		{head: headers{"grpc-status": "8"}, status: "8", fail: "by its tag alone"},
+		{head: headerMap{"content-type": "application/json"}},
+		{head: headerMap{"grpc-status": "13", "grpc-message": "so it is"}, status: "13", message: "so it is", fail: "true"},
+		{head: headerMap{"grpc-status": "0"}, trailer: headerMap{"grpc-status": "5"}, status: "5"},
+		{head: headerMap{"grpc-status": "2"}, trailer: headerMap{"checksum": "1"}, status: "2", fail: "true"},
+		{head: headerMap{"grpc-status": "odd"}, status: "odd"},
+		{head: headerMap{"grpc-status": "8"}, status: "8", fail: "by its tag alone"},
 	} {
-		r := record()
+		r := sampleRecord()
 		r.ResponseHeaders = c.head
 		if c.trailer != nil {
 			r.ResponseTrailers = c.trailer
 		}
 		got := map[string]string{}
-		tags, failed := tr.makeTags(r)
+		tags, failed := tr.buildTags(r)
 		for _, tag := range tags {
 			got[tag.name] = tag.value
 		}
@@ -40,33 +40,33 @@ func TestGRPCTags(t *testing.T) {
 }
 
 // A client that has left before it got an answer is an error by its tag, as in Envoy, and none that the server has to answer for.
-func TestClientHasLeft(t *testing.T) {
-	p := NewProvider(options(dialTo("127.0.0.1:1")))
+func TestClientDisconnectIsNotServerFailure(t *testing.T) {
+	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
-	r := record()
+	r := sampleRecord()
 	r.ResponseCode = 0
-	tags, failed := newTracer(t, p, zipkinConfig("")).makeTags(r)
-	if failed || !slices.ContainsFunc(tags, func(t tag) bool { return t.name == "error" && t.value == "true" }) {
+	tags, failed := newTracer(t, p, zipkinTracingJSON("")).buildTags(r)
+	if failed || !slices.ContainsFunc(tags, func(t spanTag) bool { return t.name == "error" && t.value == "true" }) {
 		t.Errorf("failed %t, tags %v", failed, tags)
 	}
 }
 
 // One span whose name a client has filled with bytes that are no text does not cost the others of its batch.
-func TestNameThatIsNoText(t *testing.T) {
+func TestInvalidUTF8SpanNameIsSanitized(t *testing.T) {
 	addr, recv := serveOTLP(t)
-	p := NewProvider(options(dialTo(addr)))
-	tr := newTracer(t, p, strings.Replace(otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{", `{"operation":"to %REQ(X-USER)%",`, 1))
+	p := NewProvider(testOptions(dialTo(addr)))
+	tr := newTracer(t, p, strings.Replace(otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`), "{", `{"operation":"to %REQ(X-USER)%",`, 1))
 	for _, user := range []string{"alice", "b\xffb"} {
-		r := record()
-		r.RequestHeaders = headers{"x-user": user}
-		s := tr.Start(headers{}, Sampled)
+		r := sampleRecord()
+		r.RequestHeaders = headerMap{"x-user": user}
+		s := tr.Start(headerMap{}, Sampled)
 		s.Finish(r, "")
 	}
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)
 	}
-	spans := (<-recv.got).ResourceSpans[0].ScopeSpans[0].Spans
+	spans := (<-recv.requests).ResourceSpans[0].ScopeSpans[0].Spans
 	if spans[0].Name != "to alice" || spans[1].Name != "to b\uFFFDb" {
 		t.Errorf("names %q and %q", spans[0].Name, spans[1].Name)
 	}

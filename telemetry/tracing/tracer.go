@@ -18,10 +18,10 @@ import (
 )
 
 // propagation is the header format of a provider.
-type propagation uint8
+type propagationFormat uint8
 
 const (
-	propagateNone propagation = iota
+	propagateNone propagationFormat = iota
 	propagateB3
 	propagateB3AndW3C
 	propagateW3C
@@ -33,18 +33,18 @@ type Tracer struct {
 	provider *Provider
 	exporter *sharedExporter // nil: no provider is configured
 
-	client, random, overall uint64 // out of 10,000
-	requestID               RequestIDConfig
-	maxPath                 int
-	operation               *format.Format
-	tags                    []customtag.Tag
+	clientSampling, randomSampling, overallSampling uint64 // out of 10,000
+	requestID                                       RequestIDConfig
+	maxPathLength                                   int
+	operation                                       *format.Format
+	customTags                                      []customtag.Tag
 
-	propagation propagation
-	noInject    bool
-	verbose     bool
-	wide        bool // 128-bit trace ids
-	timestamped bool // trace ids begin with the time
-	shareSpan   bool
+	propagation       propagationFormat
+	noPropagation     bool
+	verbose           bool
+	traceID128Bit     bool // 128-bit trace ids
+	timestampTraceIDs bool // trace ids begin with the time
+	sharedSpanContext bool
 
 	rootsPerMinute uint32 // 0: any number
 }
@@ -53,18 +53,18 @@ type Tracer struct {
 // connection manager. unhonoured names the fields whose effect is missing. The error names a provider that is not supported,
 // without which the tracer still decides for those behind us, or a field that is wrong. Either is also told to the log. Exporters with equal configuration are one, which ends when no tracer
 // that uses it can be reached any more: a request that outlives its configuration still has its span.
-func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig) (t *Tracer, unhonoured []string, err error) {
+func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDConfig) (t *Tracer, unsupported []string, err error) {
 	if c == nil {
 		return nil, nil, nil
 	}
-	report := func(f string, args ...any) { unhonoured = append(unhonoured, "tracing."+fmt.Sprintf(f, args...)) }
+	report := func(f string, args ...any) { unsupported = append(unsupported, "tracing."+fmt.Sprintf(f, args...)) }
 	t = &Tracer{
 		provider: p, requestID: id,
-		client: percent(c.GetClientSampling()), random: percent(c.GetRandomSampling()), overall: percent(c.GetOverallSampling()),
-		maxPath: 256, noInject: c.GetNoContextPropagation(), verbose: c.GetVerbose(), // 256: Envoy's default
+		clientSampling: toBasisPoints(c.GetClientSampling()), randomSampling: toBasisPoints(c.GetRandomSampling()), overallSampling: toBasisPoints(c.GetOverallSampling()),
+		maxPathLength: 256, noPropagation: c.GetNoContextPropagation(), verbose: c.GetVerbose(), // 256: Envoy's default
 	}
 	if v := c.GetMaxPathTagLength(); v != nil {
-		t.maxPath = int(v.GetValue())
+		t.maxPathLength = int(v.GetValue())
 	}
 	if c.GetSpawnUpstreamSpan().GetValue() {
 		report("spawn_upstream_span: ignored; only one span is created per request")
@@ -76,7 +76,7 @@ func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDCo
 	o.OmitEmpty = true
 	if op := c.GetOperation(); op != "" {
 		if t.operation, err = format.Compile(op, o); err != nil {
-			return nil, unhonoured, fmt.Errorf("tracing.operation: %w", err)
+			return nil, unsupported, fmt.Errorf("tracing.operation: %w", err)
 		}
 	}
 	named := map[string]bool{}
@@ -89,19 +89,19 @@ func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDCo
 		if err != nil { // a span without a tag is better than none
 			report("%v", err)
 		}
-		t.tags = append(t.tags, one...)
+		t.customTags = append(t.customTags, one...)
 	}
 	if provider := c.GetProvider(); provider != nil {
 		if err = t.setProvider(provider, report); err != nil {
-			p.refused(provider, "tracing is disabled because its configuration is not supported", err.Error())
-			return t, unhonoured, fmt.Errorf("tracing.provider %s: %w", provider.GetName(), err)
+			p.warnUnsupported(provider, "tracing is disabled because its configuration is not supported", err.Error())
+			return t, unsupported, fmt.Errorf("tracing.provider %s: %w", provider.GetName(), err)
 		}
-		runtime.AddCleanup(t, p.release, t.exporter)
-		if len(unhonoured) > 0 {
-			p.refused(provider, "tracing is enabled, but some of its settings are not supported", strings.Join(unhonoured, "; "))
+		runtime.AddCleanup(t, p.releaseExporter, t.exporter)
+		if len(unsupported) > 0 {
+			p.warnUnsupported(provider, "tracing is enabled, but some of its settings are not supported", strings.Join(unsupported, "; "))
 		}
 	}
-	return t, unhonoured, nil
+	return t, unsupported, nil
 }
 
 func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any)) error {
@@ -116,30 +116,30 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 		if z.GetTraceContextOption() == tracev3.ZipkinConfig_USE_B3_WITH_W3C_PROPAGATION {
 			t.propagation = propagateB3AndW3C
 		}
-		t.wide, t.timestamped = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
-		t.shareSpan = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue() // Envoy's default is true
+		t.traceID128Bit, t.timestampTraceIDs = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
+		t.sharedSpanContext = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue() // Envoy's default is true
 		if z.GetSplitSpansForRequest() {
 			report("provider %s.split_spans_for_request: ignored; only one span is created per request", c.GetName())
 		}
 		var err error
-		t.exporter, err = t.provider.acquire(c, func() (*exporter, error) { return newZipkin(z, &t.provider.opts) })
+		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) { return newZipkinExporter(z, &t.provider.opts) })
 		return err
 	case config.MessageIs((*tracev3.OpenTelemetryConfig)(nil)):
 		o := &tracev3.OpenTelemetryConfig{}
 		if err := config.UnmarshalTo(o); err != nil {
 			return err
 		}
-		t.propagation, t.wide, t.rootsPerMinute = propagateW3C, true, rootsPerMinute(o.GetSampler())
-		reportOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
+		t.propagation, t.traceID128Bit, t.rootsPerMinute = propagateW3C, true, rootSpanLimit(o.GetSampler())
+		reportUnsupportedOTel(o, func(f string, args ...any) { report("provider "+c.GetName()+"."+f, args...) })
 		var err error
-		t.exporter, err = t.provider.acquire(c, func() (*exporter, error) { return newOTLP(o, &t.provider.opts) })
+		t.exporter, err = t.provider.acquireExporter(c, func() (*exporter, error) { return newOTLPExporter(o, &t.provider.opts) })
 		return err
 	}
 	return fmt.Errorf("type %s is not supported; use zipkin or opentelemetry", config.GetTypeUrl())
 }
 
 // percent is in hundredths of a percent; absent is everything.
-func percent(p *typev3.Percent) uint64 {
+func toBasisPoints(p *typev3.Percent) uint64 {
 	if p == nil {
 		return 10000
 	}
@@ -156,7 +156,7 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 		// Envoy then leaves sampling to the tracer, and the tracers that there are here have no sampler of their own.
 		return id, Sampled
 	}
-	n, ok := sample(id)
+	n, ok := samplingValue(id)
 	if !ok {
 		return id, NotTraced // an id that gives no number: not ours to decide on, as in Envoy
 	}
@@ -166,16 +166,16 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	}
 	if reason == NotTraced {
 		switch {
-		case has(h, "x-client-trace-id") && (t.client == 10000 || random64()%10000 < t.client): // dice of its own, as in Envoy
+		case hasHeader(h, "x-client-trace-id") && (t.clientSampling == 10000 || randomID()%10000 < t.clientSampling): // dice of its own, as in Envoy
 			reason = ClientForced
-		case has(h, "x-envoy-force-trace"):
+		case hasHeader(h, "x-envoy-force-trace"):
 			reason = ServiceForced
-		case n < t.random:
+		case n < t.randomSampling:
 			reason = Sampled
 		}
 	}
 	switch {
-	case n >= t.overall:
+	case n >= t.overallSampling:
 		reason = NotTraced
 	case reason == NotTraced:
 		return id, NotTraced // Envoy writes no reason where there is none
@@ -186,7 +186,7 @@ func (t *Tracer) Decide(h telemetry.Headers, id string) (string, Reason) {
 	return id, reason
 }
 
-func has(h telemetry.Headers, name string) bool {
+func hasHeader(h telemetry.Headers, name string) bool {
 	if h == nil {
 		return false
 	}
@@ -206,74 +206,74 @@ func (t *Tracer) Start(h telemetry.Headers, reason Reason) Span {
 	if t == nil || t.exporter == nil {
 		return Span{}
 	}
-	var in incoming
+	var in incomingContext
 	if h != nil {
-		in = t.extract(h)
+		in = t.extractContext(h)
 	}
 	s := Span{tracer: t}
 	switch {
-	case in.ok && t.shareSpan:
+	case in.hasParent && t.sharedSpanContext:
 		s.ctx = in.parent
-		s.ctx.shared = true
-	case in.ok:
-		s.ctx = spanContext{traceHigh: in.parent.traceHigh, traceLow: in.parent.traceLow, parent: in.parent.span, span: random64(), state: in.parent.state}
+		s.ctx.sharedWithCaller = true
+	case in.hasParent:
+		s.ctx = spanContext{traceHigh: in.parent.traceHigh, traceLow: in.parent.traceLow, parentID: in.parent.id, id: randomID(), traceState: in.parent.traceState}
 	default:
-		s.ctx = t.root()
+		s.ctx = t.newRootContext()
 	}
-	s.ctx.single, s.ctx.stray = in.single, in.stray
+	s.ctx.b3SingleHeader, s.ctx.orphanTraceState = in.b3SingleHeader, in.orphanTraceState
 	s.ctx.sampled = reason != NotTraced
 	switch {
 	case in.sampled != nil:
 		s.ctx.sampled = *in.sampled
 	case s.ctx.sampled && t.rootsPerMinute > 0:
-		s.ctx.readText()
-		s.ctx.sampled = t.exporter.roots.take(t.rootsPerMinute, time.Now(), s.ctx.traceLow)
+		s.ctx.parseRootIDs()
+		s.ctx.sampled = t.exporter.rootLimiter.shouldSample(t.rootsPerMinute, time.Now(), s.ctx.traceLow)
 	}
-	if s.ctx.sampled && s.ctx.text != "" {
-		s.ctx.readText()
+	if s.ctx.sampled && s.ctx.rootTraceparent != "" {
+		s.ctx.parseRootIDs()
 	}
 	return s
 }
 
-func (t *Tracer) extract(h telemetry.Headers) incoming {
+func (t *Tracer) extractContext(h telemetry.Headers) incomingContext {
 	switch t.propagation {
 	case propagateB3, propagateB3AndW3C:
 		in := extractB3(h)
-		if _, b3 := h.Get("b3"); !in.ok && !b3 && t.propagation == propagateB3AndW3C {
-			said := in.sampled
-			if in = extractW3C(h); said != nil { // x-b3-sampled alone decides, and names no parent
-				in.sampled = said
+		if _, b3 := h.Get("b3"); !in.hasParent && !b3 && t.propagation == propagateB3AndW3C {
+			b3Decision := in.sampled
+			if in = extractW3C(h); b3Decision != nil { // x-b3-sampled alone decides, and names no parent
+				in.sampled = b3Decision
 			}
 		}
 		return in
 	case propagateW3C:
 		return extractW3C(h)
 	}
-	return incoming{}
+	return incomingContext{}
 }
 
-func (t *Tracer) root() spanContext {
-	if t.wide && !t.timestamped {
+func (t *Tracer) newRootContext() spanContext {
+	if t.traceID128Bit && !t.timestampTraceIDs {
 		if t.propagation == propagateW3C {
-			return spanContext{text: otelRoots.take()}
+			return spanContext{rootTraceparent: otelRootIDs.nextID()}
 		}
-		return spanContext{text: zipkinRoots.take()}
+		return spanContext{rootTraceparent: zipkinRootIDs.nextID()}
 	}
-	c := spanContext{traceLow: random64()}
-	c.span = c.traceLow // as Envoy's Zipkin tracer
+	c := spanContext{traceLow: randomID()}
+	c.id = c.traceLow // as Envoy's Zipkin tracer
 	if t.propagation == propagateW3C {
-		c.span = random64()
+		c.id = randomID()
 	}
-	if t.wide {
-		c.traceHigh = random64()
+	if t.traceID128Bit {
+		c.traceHigh = randomID()
 	}
-	if t.timestamped {
+	if t.timestampTraceIDs {
 		stamp := uint64(time.Now().Unix()) << 32
-		if t.wide {
+		if t.traceID128Bit {
 			c.traceHigh = stamp | c.traceHigh&0xffffffff
 		} else {
 			c.traceLow = stamp | c.traceLow&0xffffffff
-			c.span = c.traceLow
+			c.id = c.traceLow
 		}
 	}
 	return c
@@ -281,7 +281,7 @@ func (t *Tracer) root() spanContext {
 
 // Inject writes the span into the headers that go upstream, unless the configuration says no_context_propagation.
 func (s *Span) Inject(c Carrier) {
-	if s.tracer == nil || s.tracer.noInject {
+	if s.tracer == nil || s.tracer.noPropagation {
 		return
 	}
 	switch s.tracer.propagation {
@@ -292,7 +292,7 @@ func (s *Span) Inject(c Carrier) {
 		}
 	case propagateW3C:
 		injectW3C(c, &s.ctx)
-		injectState(c, &s.ctx)
+		injectTraceState(c, &s.ctx)
 	}
 }
 
@@ -341,44 +341,44 @@ func (s *Span) Finish(r *telemetry.Record, operation string) {
 	if operation == "" && t.propagation != propagateW3C {
 		operation = r.Authority
 	}
-	operation = or(operation, "ingress")
+	operation = firstNonEmpty(operation, "ingress")
 	d, _ := r.Duration.Get()
-	f := finished{ctx: s.ctx, name: operation, start: r.Start, duration: max(d, 0)}
-	f.tags, f.failed = t.makeTags(r)
-	f.events = events(r, t.verbose)
-	if r.HeaderBytesReceived > largeHead || r.UpstreamHeaderBytesReceived > largeHead {
-		f.own()
+	f := finishedSpan{ctx: s.ctx, name: operation, start: r.Start, duration: max(d, 0)}
+	f.tags, f.failed = t.buildTags(r)
+	f.events = buildSpanEvents(r, t.verbose)
+	if r.HeaderBytesReceived > largeHeaderBytes || r.UpstreamHeaderBytesReceived > largeHeaderBytes {
+		f.cloneStrings()
 	}
 	t.exporter.Put(f)
 }
 
 // largeHead is from how many bytes on a head, the request's or the answer's, is not kept for the parts of it that a span shows. Smaller
 // ones, of all the spans that may wait, come to some 12 MiB.
-const largeHead = 4 << 10
+const largeHeaderBytes = 4 << 10
 
 // own copies the texts that may be parts of a head: all its headers are parts of one string.
-func (f *finished) own() {
+func (f *finishedSpan) cloneStrings() {
 	f.name = strings.Clone(f.name)
-	f.ctx.state = strings.Clone(f.ctx.state)
+	f.ctx.traceState = strings.Clone(f.ctx.traceState)
 	for i := range f.tags {
 		f.tags[i].value = strings.Clone(f.tags[i].value)
 	}
 }
 
 // finished is a span on its way to an exporter.
-type finished struct {
+type finishedSpan struct {
 	ctx      spanContext
 	name     string
 	start    time.Time
 	duration time.Duration
-	tags     []tag
+	tags     []spanTag
 	failed   bool // the status of an OpenTelemetry span: see tag.fails
-	events   []event
+	events   []spanEvent
 }
 
 // size is the length of the text in it.
-func (f finished) size() int {
-	n := len(f.name) + len(f.ctx.state)
+func (f finishedSpan) size() int {
+	n := len(f.name) + len(f.ctx.traceState)
 	for i := range f.tags {
 		n += len(f.tags[i].name) + len(f.tags[i].value)
 	}
@@ -386,7 +386,7 @@ func (f finished) size() int {
 }
 
 // localEndpoint is how Zipkin names us.
-type localEndpoint struct {
+type zipkinEndpoint struct {
 	service string
 	addr    netip.Addr
 }

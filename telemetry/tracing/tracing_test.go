@@ -33,13 +33,13 @@ import (
 )
 
 // headers is a Carrier.
-type headers map[string]string
+type headerMap map[string]string
 
-func (h headers) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
-func (h headers) Set(name Header, value string)  { h[name.String()] = value }
-func (h headers) Del(name Header)                { delete(h, name.String()) }
+func (h headerMap) Get(name string) (string, bool) { v, ok := h[name]; return v, ok }
+func (h headerMap) Set(name Header, value string)  { h[name.String()] = value }
+func (h headerMap) Del(name Header)                { delete(h, name.String()) }
 
-const id = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // stands for the number 1 of 10,000
+const testRequestID = "00000001-0b1c-4f3a-8f7e-1c2b3a4d5e6f" // stands for the number 1 of 10,000
 
 func dialTo(addr string) func(string) (Dialer, error) {
 	return func(cluster string) (Dialer, error) {
@@ -50,7 +50,7 @@ func dialTo(addr string) func(string) (Dialer, error) {
 	}
 }
 
-func options(dial func(string) (Dialer, error)) Options {
+func testOptions(dial func(string) (Dialer, error)) Options {
 	return Options{
 		Dial: dial, ServiceName: "waypoint.default", NodeID: "waypoint~10.1.1.1~w.default~default.svc.cluster.local", LocalAddress: netip.MustParseAddr("10.1.1.1"),
 		Format: format.Options{Env: func(name string) (string, bool) {
@@ -71,17 +71,17 @@ func parseTracing(t *testing.T, src string) *hcmv3.HttpConnectionManager_Tracing
 
 func newTracer(t *testing.T, p *Provider, src string) *Tracer {
 	t.Helper()
-	tr, unhonoured, err := p.Tracer(parseTracing(t, src), DefaultRequestID)
-	if err != nil || len(unhonoured) > 0 {
-		t.Fatalf("error %v, not honoured %q", err, unhonoured)
+	tr, unsupported, err := p.Tracer(parseTracing(t, src), DefaultRequestID)
+	if err != nil || len(unsupported) > 0 {
+		t.Fatalf("error %v, not honoured %q", err, unsupported)
 	}
 	return tr
 }
 
-const sampling = `"client_sampling":{"value":100},"random_sampling":{"value":100},"overall_sampling":{"value":100}`
+const sampleAllJSON = `"client_sampling":{"value":100},"random_sampling":{"value":100},"overall_sampling":{"value":100}`
 
 // istioTags are custom tags of each kind, as istiod sends them.
-const istioTags = `,"custom_tags":[
+const istioCustomTagsJSON = `,"custom_tags":[
  {"tag":"istio.canonical_revision","literal":{"value":"latest"}},
  {"tag":"istio.source_workload","value":"%FILTER_STATE(downstream_peer_obj:FIELD:workload)%"},
  {"tag":"istio.destination_workload","value":"%FILTER_STATE(upstream_peer_obj:FIELD:workload)%"},
@@ -90,29 +90,29 @@ const istioTags = `,"custom_tags":[
  {"tag":"istio.authorization.dry_run.allow_policy.result","metadata":{"kind":{"request":{}},"metadata_key":{"key":"envoy.filters.http.rbac","path":[{"key":"istio_dry_run_allow_shadow_engine_result"}]}}},
  {"tag":"code","value":"%RESPONSE_CODE%","value_type":"INT"}]`
 
-func zipkinConfig(extra string) string {
-	return `{` + sampling + `,"provider":{"name":"envoy.tracers.zipkin","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
+func zipkinTracingJSON(extra string) string {
+	return `{` + sampleAllJSON + `,"provider":{"name":"envoy.tracers.zipkin","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.ZipkinConfig",
 	"collector_cluster":"outbound|9411||zipkin.istio-system.svc.cluster.local","collector_endpoint":"/api/v2/spans","collector_endpoint_version":"HTTP_JSON",
-	"trace_id_128bit":true,"shared_span_context":false` + extra + `}}` + istioTags + `}`
+	"trace_id_128bit":true,"shared_span_context":false` + extra + `}}` + istioCustomTagsJSON + `}`
 }
 
-type rbacResult struct{}
+type dryRunMetadata struct{}
 
-func (rbacResult) Lookup(s telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+func (dryRunMetadata) Lookup(s telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	if s == telemetry.MetadataRequest && namespace == "envoy.filters.http.rbac" && strings.Join(path, ".") == "istio_dry_run_allow_shadow_engine_result" {
 		return structpb.NewStringValue("denied")
 	}
 	return nil
 }
 
-func record() *telemetry.Record {
+func sampleRecord() *telemetry.Record {
 	return &telemetry.Record{
 		Start: time.Now().Add(-time.Second), Duration: telemetry.Took(15 * time.Millisecond), Protocol: telemetry.HTTP11,
-		Method: "GET", Scheme: "http", Authority: "reviews:8000", Path: "/reviews/1", RequestID: id, ResponseCode: 200,
-		RequestHeaders: headers{"user-agent": "curl/8", "x-user": "alice"}, BytesReceived: 3, BytesSent: 357,
+		Method: "GET", Scheme: "http", Authority: "reviews:8000", Path: "/reviews/1", RequestID: testRequestID, ResponseCode: 200,
+		RequestHeaders: headerMap{"user-agent": "curl/8", "x-user": "alice"}, BytesReceived: 3, BytesSent: 357,
 		DownstreamRemote: netip.MustParseAddrPort("10.244.0.5:41522"), UpstreamHost: "10.244.1.7:8000", UpstreamAddress: netip.MustParseAddrPort("10.244.1.7:8000"),
 		UpstreamCluster: "inbound-vip|8000|http|reviews.default.svc.cluster.local", UpstreamClusterAlt: "reviews",
-		Source: &telemetry.Peer{Workload: "curl"}, Metadata: rbacResult{},
+		Source: &telemetry.Peer{Workload: "curl"}, Metadata: dryRunMetadata{},
 		Timing: telemetry.Timing{
 			TunnelStart: telemetry.Before(250 * time.Microsecond), PolicyStart: telemetry.At(10 * time.Microsecond), PolicyEnd: telemetry.At(15 * time.Microsecond),
 			PoolWait: telemetry.At(20 * time.Microsecond), PoolReady: telemetry.At(2 * time.Millisecond), ConnectStart: telemetry.At(20 * time.Microsecond),
@@ -123,10 +123,10 @@ func record() *telemetry.Record {
 }
 
 // hops is what a span says of where the time of record went: when each part ended, and how long it took.
-const hops = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms 10ms|body 14ms 2ms"
+const wantPhaseEvents = "tunnel_wait 0s 250µs|policy 15µs 5µs|pool_wait 20µs 0s|connect 2ms 1.98ms|first_byte 12ms 10ms|body 14ms 2ms"
 
 var wantTags = map[string]string{
-	"node_id": "waypoint~10.1.1.1~w.default~default.svc.cluster.local", "guid:x-request-id": id, "http.url": "http://reviews:8000/reviews/1",
+	"node_id": "waypoint~10.1.1.1~w.default~default.svc.cluster.local", "guid:x-request-id": testRequestID, "http.url": "http://reviews:8000/reviews/1",
 	"http.method": "GET", "downstream_cluster": "-", "user_agent": "curl/8", "http.protocol": "HTTP/1.1", "peer.address": "10.244.0.5",
 	"request_size": "3", "response_size": "357", "component": "proxy", "upstream_cluster": "inbound-vip|8000|http|reviews.default.svc.cluster.local",
 	"upstream_cluster.name": "reviews", "upstream_address": "10.244.1.7:8000", "http.status_code": "200", "response_flags": "-",
@@ -151,14 +151,14 @@ func compareTags(t *testing.T, got, want map[string]string) {
 // zipkinServer takes spans over real HTTP with Zipkin's own model.
 type zipkinServer struct {
 	*httptest.Server
-	mu    sync.Mutex
-	spans []model.SpanModel
-	reqs  []*http.Request
-	code  int
+	mu             sync.Mutex
+	spans          []model.SpanModel
+	requests       []*http.Request
+	responseStatus int
 }
 
 func startZipkin(t *testing.T) *zipkinServer {
-	z := &zipkinServer{code: http.StatusAccepted}
+	z := &zipkinServer{responseStatus: http.StatusAccepted}
 	z.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var spans []model.SpanModel
 		if err := json.NewDecoder(r.Body).Decode(&spans); err != nil {
@@ -167,8 +167,8 @@ func startZipkin(t *testing.T) *zipkinServer {
 		z.mu.Lock()
 		defer z.mu.Unlock()
 		z.spans = append(z.spans, spans...)
-		z.reqs = append(z.reqs, r)
-		w.WriteHeader(z.code)
+		z.requests = append(z.requests, r)
+		w.WriteHeader(z.responseStatus)
 	}))
 	t.Cleanup(z.Close)
 	return z
@@ -182,26 +182,26 @@ func closeProvider(t *testing.T, p *Provider) {
 }
 
 // A request with a B3 parent: one SERVER span with all tags, at the path and with the Host that the configuration says.
-func TestZipkin(t *testing.T) {
+func TestZipkinExport(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(options(dialTo(z.Listener.Addr().String())))
-	tr := newTracer(t, p, zipkinConfig(`,"collector_hostname":"zipkin.istio-system"`))
+	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	tr := newTracer(t, p, zipkinTracingJSON(`,"collector_hostname":"zipkin.istio-system"`))
 
-	in := headers{"x-b3-traceid": "463ac35c9f6413ad48485a3953bb6124", "x-b3-spanid": "a2fb4a1d1a96d312", "x-b3-sampled": "1", "b3": ""}
+	in := headerMap{"x-b3-traceid": "463ac35c9f6413ad48485a3953bb6124", "x-b3-spanid": "a2fb4a1d1a96d312", "x-b3-sampled": "1", "b3": ""}
 	span := tr.Start(in, NotTraced) // the caller's decision holds
-	out := headers{}
+	out := headerMap{}
 	span.Inject(out)
 	if out["x-b3-traceid"] != "463ac35c9f6413ad48485a3953bb6124" || out["x-b3-parentspanid"] != "a2fb4a1d1a96d312" || out["x-b3-sampled"] != "1" ||
 		len(out["x-b3-spanid"]) != 16 || out["x-b3-spanid"] == "a2fb4a1d1a96d312" || out["traceparent"] != "" {
 		t.Errorf("injected %v", out)
 	}
-	span.Finish(record(), "reviews.default.svc.cluster.local:8000/*")
-	r := record()
+	span.Finish(sampleRecord(), "reviews.default.svc.cluster.local:8000/*")
+	r := sampleRecord()
 	r.ResponseCode = 503
-	rootSpan := tr.Start(headers{}, Sampled)
+	rootSpan := tr.Start(headerMap{}, Sampled)
 	rootSpan.Finish(r, "")
-	notSampled := tr.Start(headers{"x-b3-sampled": "0"}, Sampled)
-	notSampled.Finish(record(), "x")
+	notSampled := tr.Start(headerMap{"x-b3-sampled": "0"}, Sampled)
+	notSampled.Finish(sampleRecord(), "x")
 	closeProvider(t, p)
 
 	if len(z.spans) != 2 {
@@ -221,13 +221,13 @@ func TestZipkin(t *testing.T) {
 		name, took, _ := strings.Cut(a.Value, " ")
 		events = append(events, fmt.Sprint(name, " ", a.Timestamp.Sub(s.Timestamp).Round(time.Microsecond), " ", took))
 	}
-	if got := strings.Join(events, "|"); got != hops {
+	if got := strings.Join(events, "|"); got != wantPhaseEvents {
 		t.Errorf("events %s", got)
 	}
 	if s = z.spans[1]; s.ParentID != nil || s.Tags["error"] != "true" || s.Name != "reviews:8000" || s.TraceID.High == 0 {
 		t.Errorf("root span of a failed request: %+v", s)
 	}
-	if q := z.reqs[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" || q.Header.Get("Content-Type") != "application/json" {
+	if q := z.requests[0]; q.Host != "zipkin.istio-system" || q.URL.Path != "/api/v2/spans" || q.Header.Get("Content-Type") != "application/json" {
 		t.Errorf("request to %s%s, %v", q.Host, q.URL, q.Header)
 	}
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
@@ -238,17 +238,17 @@ func TestZipkin(t *testing.T) {
 // collector_service, as istiod sends it since 1.29: full URI, headers, a path of its own; and a Host that is no cluster name.
 func TestZipkinCollectorService(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(options(dialTo(z.Listener.Addr().String())))
-	tr := newTracer(t, p, zipkinConfig(`,"collector_service":{"http_uri":{"uri":"https://zipkin.example.com/custom?x=1","cluster":"c","timeout":"2s"},
+	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	tr := newTracer(t, p, zipkinTracingJSON(`,"collector_service":{"http_uri":{"uri":"https://zipkin.example.com/custom?x=1","cluster":"c","timeout":"2s"},
 		"request_headers_to_add":[{"header":{"key":"X-Token","value":"%ENVIRONMENT(POD)%"}}]}`))
-	plain := newTracer(t, p, zipkinConfig(""))
+	plain := newTracer(t, p, zipkinTracingJSON(""))
 	for _, tracer := range []*Tracer{tr, plain} {
-		span := tracer.Start(headers{}, Sampled)
-		span.Finish(record(), "op")
+		span := tracer.Start(headerMap{}, Sampled)
+		span.Finish(sampleRecord(), "op")
 	}
 	closeProvider(t, p)
 	got := map[string]string{}
-	for _, q := range z.reqs {
+	for _, q := range z.requests {
 		got[q.Host+q.URL.String()] = q.Header.Get("X-Token")
 	}
 	if v, ok := got["zipkin.example.com/custom?x=1"]; !ok || v != "w-1" {
@@ -259,12 +259,12 @@ func TestZipkinCollectorService(t *testing.T) {
 	}
 }
 
-func otelConfig(service string) string {
-	return `{` + sampling + `,"provider":{"name":"envoy.tracers.opentelemetry","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
-	"service_name":"waypoint.default","resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],` + service + `}}` + istioTags + `}`
+func otelTracingJSON(service string) string {
+	return `{` + sampleAllJSON + `,"provider":{"name":"envoy.tracers.opentelemetry","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+	"service_name":"waypoint.default","resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],` + service + `}}` + istioCustomTagsJSON + `}`
 }
 
-func checkOTLP(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out headers) {
+func checkOTLPRequest(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out headerMap) {
 	t.Helper()
 	if req == nil || len(req.ResourceSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans) != 1 || len(req.ResourceSpans[0].ScopeSpans[0].Spans) != 2 {
 		t.Fatalf("request %v", req)
@@ -299,7 +299,7 @@ func checkOTLP(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out head
 		}
 		events = append(events, fmt.Sprint(e.Name, " ", at.Round(time.Microsecond), " ", took))
 	}
-	if got := strings.Join(events, "|"); got != hops {
+	if got := strings.Join(events, "|"); got != wantPhaseEvents {
 		t.Errorf("events %s", got)
 	}
 	if bad := req.ResourceSpans[0].ScopeSpans[0].Spans[1]; bad.Status.GetCode() != tracepb.Status_STATUS_CODE_ERROR || len(bad.ParentSpanId) != 0 {
@@ -307,18 +307,18 @@ func checkOTLP(t *testing.T, req *coltracepb.ExportTraceServiceRequest, out head
 	}
 }
 
-func traceTwo(t *testing.T, tr *Tracer) headers {
+func traceChildAndRootSpans(t *testing.T, tr *Tracer) headerMap {
 	t.Helper()
-	span := tr.Start(headers{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "tracestate": "a=1"}, NotTraced)
-	out := headers{}
+	span := tr.Start(headerMap{"traceparent": "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01", "tracestate": "a=1"}, NotTraced)
+	out := headerMap{}
 	span.Inject(out)
 	if !strings.HasPrefix(out["traceparent"], "00-4bf92f3577b34da6a3ce929d0e0e4736-") || out["tracestate"] != "a=1" || span.TraceID() != "4bf92f3577b34da6a3ce929d0e0e4736" {
 		t.Errorf("injected %v", out)
 	}
-	span.Finish(record(), "op")
-	failed := record()
+	span.Finish(sampleRecord(), "op")
+	failed := sampleRecord()
 	failed.ResponseCode = 500
-	root := tr.Start(headers{}, Sampled)
+	root := tr.Start(headerMap{}, Sampled)
 	root.Finish(failed, "op2")
 	return out
 }
@@ -331,7 +331,7 @@ func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 		t.Fatal(err)
 	}
 	srv := grpc.NewServer()
-	s = &otlpServer{got: make(chan *coltracepb.ExportTraceServiceRequest, 4), md: make(chan metadata.MD, 4)}
+	s = &otlpServer{requests: make(chan *coltracepb.ExportTraceServiceRequest, 4), requestMetadata: make(chan metadata.MD, 4)}
 	coltracepb.RegisterTraceServiceServer(srv, s)
 	go func() { _ = srv.Serve(l) }()
 	t.Cleanup(srv.Stop)
@@ -340,38 +340,38 @@ func serveOTLP(t *testing.T) (addr string, s *otlpServer) {
 
 type otlpServer struct {
 	coltracepb.UnimplementedTraceServiceServer
-	got chan *coltracepb.ExportTraceServiceRequest
-	md  chan metadata.MD
+	requests        chan *coltracepb.ExportTraceServiceRequest
+	requestMetadata chan metadata.MD
 }
 
 func (s *otlpServer) Export(ctx context.Context, r *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	s.md <- md
-	s.got <- r
+	s.requestMetadata <- md
+	s.requests <- r
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
 
 // Spans over real gRPC, with limits in the environment that are for applications.
-func TestOTLPGRPC(t *testing.T) {
+func TestOTLPExportOverGRPC(t *testing.T) {
 	t.Setenv("OTEL_SPAN_ATTRIBUTE_COUNT_LIMIT", "3")
 	addr, recv := serveOTLP(t)
 
-	p := NewProvider(options(dialTo(addr)))
-	tr := newTracer(t, p, otelConfig(`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
-	out := traceTwo(t, tr)
+	p := NewProvider(testOptions(dialTo(addr)))
+	tr := newTracer(t, p, otelTracingJSON(`"grpc_service":{"envoy_grpc":{"cluster_name":"outbound|4317||otel.obs.svc.cluster.local"},"initial_metadata":[{"key":"X-Key","value":"k"}]}`))
+	out := traceChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)
 	}
-	md := <-recv.md
+	md := <-recv.requestMetadata
 	if a := md.Get(":authority"); len(a) != 1 || a[0] != "otel.obs.svc.cluster.local:4317" || len(md.Get("x-key")) != 1 {
 		t.Errorf("metadata %v", md)
 	}
-	checkOTLP(t, <-recv.got, out)
+	checkOTLPRequest(t, <-recv.requests, out)
 }
 
 // Spans over real HTTP.
-func TestOTLPHTTP(t *testing.T) {
+func TestOTLPExportOverHTTP(t *testing.T) {
 	got := make(chan *coltracepb.ExportTraceServiceRequest, 4)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
@@ -386,32 +386,32 @@ func TestOTLPHTTP(t *testing.T) {
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	}))
 	defer srv.Close()
-	p := NewProvider(options(dialTo(srv.Listener.Addr().String())))
-	tr := newTracer(t, p, otelConfig(`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
-	out := traceTwo(t, tr)
+	p := NewProvider(testOptions(dialTo(srv.Listener.Addr().String())))
+	tr := newTracer(t, p, otelTracingJSON(`"http_service":{"http_uri":{"uri":"http://otel.example.com/v1/traces","cluster":"c","timeout":"3s"},"request_headers_to_add":[{"header":{"key":"X-Key","value":"k"}}]}`))
+	out := traceChildAndRootSpans(t, tr)
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Sent: 2}) {
 		t.Fatalf("counts %+v", c)
 	}
-	checkOTLP(t, <-got, out)
+	checkOTLPRequest(t, <-got, out)
 }
 
 // A collector that does not answer costs spans, counted, and no time; one that refuses is counted as failed.
-func TestCollectorFaults(t *testing.T) {
+func TestFailingCollectorDoesNotBlock(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0") // accepts by the kernel and never answers
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	o := options(dialTo(l.Addr().String()))
+	o := testOptions(dialTo(l.Addr().String()))
 	o.Queue = 10
 	p := NewProvider(o)
-	tr := newTracer(t, p, zipkinConfig(""))
+	tr := newTracer(t, p, zipkinTracingJSON(""))
 	begin := time.Now()
 	const spans = 500
 	for range spans {
-		s := tr.Start(headers{}, Sampled)
-		s.Finish(record(), "op")
+		s := tr.Start(headerMap{}, Sampled)
+		s.Finish(sampleRecord(), "op")
 	}
 	if d := time.Since(begin); d > time.Second {
 		t.Errorf("%d spans took %v", spans, d)
@@ -423,17 +423,17 @@ func TestCollectorFaults(t *testing.T) {
 	if c.Sent != 0 || c.Dropped == 0 || c.Failed == 0 || c.Dropped+c.Failed != spans {
 		t.Errorf("counts %+v of %d", c, spans)
 	}
-	late := tr.Start(headers{}, Sampled)
-	late.Finish(record(), "op")
+	late := tr.Start(headerMap{}, Sampled)
+	late.Finish(sampleRecord(), "op")
 	if p.Counts().Dropped != c.Dropped+1 {
 		t.Error("a span after Close is not counted as dropped")
 	}
 
 	z := startZipkin(t)
-	z.code = http.StatusServiceUnavailable
-	p = NewProvider(options(dialTo(z.Listener.Addr().String())))
-	s := newTracer(t, p, zipkinConfig("")).Start(headers{}, Sampled)
-	s.Finish(record(), "op")
+	z.responseStatus = http.StatusServiceUnavailable
+	p = NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
+	s := newTracer(t, p, zipkinTracingJSON("")).Start(headerMap{}, Sampled)
+	s.Finish(sampleRecord(), "op")
 	closeProvider(t, p)
 	if c := p.Counts(); c != (Counts{Failed: 1}) {
 		t.Errorf("counts %+v", c)
@@ -441,37 +441,37 @@ func TestCollectorFaults(t *testing.T) {
 }
 
 // What istiod sends by default: a decision, no span, no header.
-func TestNoProvider(t *testing.T) {
+func TestNoProviderOnlyMarksRequestID(t *testing.T) {
 	p := NewProvider(Options{})
-	tr := newTracer(t, p, `{`+sampling+`}`)
-	newID, reason := tr.Decide(headers{}, id)
-	if reason != Sampled || newID[reasonPosition] != '9' {
+	tr := newTracer(t, p, `{`+sampleAllJSON+`}`)
+	newID, reason := tr.Decide(headerMap{}, testRequestID)
+	if reason != Sampled || newID[reasonDigitIndex] != '9' {
 		t.Errorf("%s %v", newID, reason)
 	}
-	span := tr.Start(headers{}, reason)
-	out := headers{"b3": "1"}
+	span := tr.Start(headerMap{}, reason)
+	out := headerMap{"b3": "1"}
 	span.Inject(out)
-	span.Finish(record(), "op")
+	span.Finish(sampleRecord(), "op")
 	if len(out) != 1 || span.TraceID() != "" || p.Counts() != (Counts{}) {
 		t.Errorf("headers %v", out)
 	}
 	var none *Tracer
-	if got, r := none.Decide(headers{}, id); got != id || r != NotTraced {
+	if got, r := none.Decide(headerMap{}, testRequestID); got != testRequestID || r != NotTraced {
 		t.Error("a nil tracer decides")
 	}
 }
 
 // What is not supported is an error or a report, by name.
-func TestRefusedAndReported(t *testing.T) {
-	p := NewProvider(options(dialTo("127.0.0.1:1")))
+func TestUnsupportedConfigIsRejectedOrReported(t *testing.T) {
+	p := NewProvider(testOptions(dialTo("127.0.0.1:1")))
 	defer closeProvider(t, p)
 	for _, c := range []struct{ config, want string }{
 		{`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig"}}}`, "envoy.tracers.datadog: type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported"},
 		{`{"provider":{"name":"envoy.tracers.skywalking","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.SkyWalkingConfig"}}}`, "SkyWalkingConfig is not supported"},
 		{`{"operation":"%NOPE%"}`, "tracing.operation: operator %NOPE%"},
-		{otelConfig(`"max_cache_size":null`), "grpc_service or http_service is required"},
-		{otelConfig(`"grpc_service":{"google_grpc":{"target_uri":"x"}}`), "google_grpc is not supported"},
-		{strings.Replace(zipkinConfig(""), "outbound|9411||zipkin.istio-system.svc.cluster.local", "", 1), "collector_cluster is empty"},
+		{otelTracingJSON(`"max_cache_size":null`), "grpc_service or http_service is required"},
+		{otelTracingJSON(`"grpc_service":{"google_grpc":{"target_uri":"x"}}`), "google_grpc is not supported"},
+		{strings.Replace(zipkinTracingJSON(""), "outbound|9411||zipkin.istio-system.svc.cluster.local", "", 1), "collector_cluster is empty"},
 	} {
 		if _, _, err := p.Tracer(parseTracing(t, c.config), DefaultRequestID); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("error %v, want %q in it", err, c.want)
@@ -479,19 +479,19 @@ func TestRefusedAndReported(t *testing.T) {
 	}
 	// Those behind us go by the request id, whoever takes our spans.
 	datadog, _, _ := p.Tracer(parseTracing(t, `{"provider":{"name":"envoy.tracers.datadog"}}`), DefaultRequestID)
-	marked, reason := datadog.Decide(headers{}, id)
-	if s := datadog.Start(headers{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
+	marked, reason := datadog.Decide(headerMap{}, testRequestID)
+	if s := datadog.Start(headerMap{}, reason); ReasonOf(marked) != Sampled || s.Sampled() {
 		t.Errorf("without a provider that is supported the request id is %s, sampled %t", marked, s.Sampled())
 	}
-	_, unhonoured, err := p.Tracer(parseTracing(t, `{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+	_, unsupported, err := p.Tracer(parseTracing(t, `{"spawn_upstream_span":true,"custom_tags":[{"tag":"x","value":"%NOPE%"}],"provider":{"name":"otel","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"c"}},"sampler":{"name":"dynatrace"},"resource_detectors":[{"name":"custom"}]}}}`), DefaultRequestID)
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := strings.Join(unhonoured, "\n")
+	all := strings.Join(unsupported, "\n")
 	for _, want := range []string{"tracing.spawn_upstream_span", "tracing.provider otel.sampler dynatrace", "resource_detectors custom", "tracing.custom_tags[x]: operator %NOPE%"} {
 		if !strings.Contains(all, want) {
-			t.Errorf("%s is not reported: %q", want, unhonoured)
+			t.Errorf("%s is not reported: %q", want, unsupported)
 		}
 	}
 }
@@ -499,20 +499,20 @@ func TestRefusedAndReported(t *testing.T) {
 // Tracers with one configuration share an exporter; it ends when nobody can reach the last of them, and sends what it has.
 func TestExportersAreShared(t *testing.T) {
 	z := startZipkin(t)
-	p := NewProvider(options(dialTo(z.Listener.Addr().String())))
+	p := NewProvider(testOptions(dialTo(z.Listener.Addr().String())))
 	exporters := func() int {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return len(p.exporters)
 	}
 	func() {
-		a, b := newTracer(t, p, zipkinConfig("")), newTracer(t, p, zipkinConfig(""))
+		a, b := newTracer(t, p, zipkinTracingJSON("")), newTracer(t, p, zipkinTracingJSON(""))
 		if a.exporter != b.exporter || exporters() != 1 {
 			t.Error("not shared")
 		}
-		s := b.Start(headers{}, Sampled)
+		s := b.Start(headerMap{}, Sampled)
 		runtime.GC() // a configuration that is gone, and a request that is not
-		s.Finish(record(), "op")
+		s.Finish(sampleRecord(), "op")
 	}()
 	for deadline := time.Now().Add(time.Minute); exporters() > 0; time.Sleep(time.Millisecond) {
 		if runtime.GC(); time.Now().After(deadline) {
@@ -526,14 +526,14 @@ func TestExportersAreShared(t *testing.T) {
 }
 
 // The tracing blocks of a real istiod compile without anything left unhonoured.
-func TestRealConfig(t *testing.T) {
+func TestIstiodConfigIsFullySupported(t *testing.T) {
 	b, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {
 		t.Fatal(err)
 	}
 	p := NewProvider(Options{})
 	tr := newTracer(t, p, string(bytes.TrimSpace(b)))
-	if tr.random != 100 || tr.client != 10000 || len(tr.tags) < 20 {
-		t.Errorf("random %d, client %d, %d tags", tr.random, tr.client, len(tr.tags))
+	if tr.randomSampling != 100 || tr.clientSampling != 10000 || len(tr.customTags) < 20 {
+		t.Errorf("random %d, client %d, %d tags", tr.randomSampling, tr.clientSampling, len(tr.customTags))
 	}
 }

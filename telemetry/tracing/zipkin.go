@@ -12,11 +12,11 @@ import (
 
 // zipkinExporter posts spans in the JSON of Zipkin's API v2.
 type zipkinExporter struct {
-	collector *httpservice.Client
-	local     []byte // localEndpoint in JSON; empty if there is nothing to say of it
+	collector         *httpservice.Client
+	localEndpointJSON []byte // localEndpoint in JSON; empty if there is nothing to say of it
 }
 
-func newZipkin(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
+func newZipkinExporter(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
 	if s := config.GetCollectorService(); s == nil {
 		switch v := config.GetCollectorEndpointVersion(); v {
 		case tracev3.ZipkinConfig_HTTP_JSON, tracev3.ZipkinConfig_DEPRECATED_AND_UNAVAILABLE_DO_NOT_USE:
@@ -28,7 +28,7 @@ func newZipkin(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
 	var c *httpservice.Client
 	var err error
 	if s := config.GetCollectorService(); s != nil {
-		if c, err = httpservice.New(s, o.collector()); err != nil {
+		if c, err = httpservice.New(s, o.clientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_service.%w", err)
 		}
 	} else {
@@ -36,18 +36,18 @@ func newZipkin(config *tracev3.ZipkinConfig, o *Options) (*exporter, error) {
 		if cluster == "" {
 			return nil, errors.New("collector_cluster is empty")
 		}
-		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(), o.collector()); err != nil {
+		if c, err = httpservice.NewFor(cluster, config.GetCollectorEndpoint(), config.GetCollectorHostname(), o.clientOptions()); err != nil {
 			return nil, fmt.Errorf("collector_cluster, collector_endpoint: %w", err)
 		}
 	}
-	z := &zipkinExporter{collector: c, local: localEndpoint{o.ServiceName, o.LocalAddress}.json()}
+	z := &zipkinExporter{collector: c, localEndpointJSON: zipkinEndpoint{o.ServiceName, o.LocalAddress}.encodeJSON()}
 	return &exporter{send: z.send, close: c.Close, timeout: c.Timeout}, nil
 }
 
-func (z *zipkinExporter) send(ctx context.Context, batch []finished) error {
+func (z *zipkinExporter) send(ctx context.Context, batch []finishedSpan) error {
 	size := 2
 	for i := range batch {
-		size += z.roomFor(&batch[i])
+		size += z.estimateSize(&batch[i])
 	}
 	out := append(make([]byte, 0, size), '[')
 	for i := range batch {

@@ -10,24 +10,24 @@ import (
 )
 
 // agentMetrics is what pilot-agent says of itself on 15020; the registry adds the prefix istio_agent_.
-func (s *Server) agentMetrics() []promfunc.Figure {
+func (s *Server) agentMetrics() []promfunc.Metric {
 	xds := func(of func(xdsclient.Status) uint64) func() uint64 {
-		return func() uint64 { return of(s.src.XDS().Status()) }
+		return func() uint64 { return of(s.sources.XDS().Status()) }
 	}
-	return []promfunc.Figure{
-		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Values: func(show promfunc.Show) {
-			if took := s.startup.Load(); took != nil {
-				show(took.Seconds())
+	return []promfunc.Metric{
+		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Collect: func(emit promfunc.EmitFunc) {
+			if took := s.startupDuration.Load(); took != nil {
+				emit(took.Seconds())
 			}
 		}},
 		{Name: "cert_expiry_seconds", Help: "The time remaining, in seconds, before the certificate chain will expire. A negative value indicates the cert is expired.",
-			Labels: []string{"resource_name"}, Type: prometheus.GaugeValue, Values: s.certificateExpiry},
+			Labels: []string{"resource_name"}, Type: prometheus.GaugeValue, Collect: s.collectCertExpiry},
 		promfunc.Counter("istiod_connection_failures", xds(func(st xdsclient.Status) uint64 { return st.Failures }), "The total number of connection failures to Istiod."),
 		{Name: "istiod_connection_terminations", Help: "The total number of connections to Istiod that ended.", Labels: []string{"type"}, Type: prometheus.CounterValue,
-			Values: func(show promfunc.Show) {
-				st := s.src.XDS().Status()
-				show(float64(st.Cancelled), "cancelled")
-				show(float64(st.Broken), "error")
+			Collect: func(emit promfunc.EmitFunc) {
+				st := s.sources.XDS().Status()
+				emit(float64(st.Cancelled), "cancelled")
+				emit(float64(st.Broken), "error")
 			}},
 		promfunc.Counter("xds_proxy_requests", xds(func(st xdsclient.Status) uint64 { return st.Requests }), "The total number of xDS requests sent."),
 		promfunc.Counter("xds_proxy_responses", xds(func(st xdsclient.Status) uint64 { return st.Responses }), "The total number of xDS responses received."),
@@ -35,17 +35,17 @@ func (s *Server) agentMetrics() []promfunc.Figure {
 }
 
 // certificateExpiry shows when the first certificate of each secret ends.
-func (s *Server) certificateExpiry(show promfunc.Show) {
-	for _, sec := range s.src.Secrets().Secrets() {
+func (s *Server) collectCertExpiry(emit promfunc.EmitFunc) {
+	for _, sec := range s.sources.Secrets().Secrets() {
 		if end, ok := sec.Expiry(); ok {
-			show(time.Until(end).Seconds(), sec.Name)
+			emit(time.Until(end).Seconds(), sec.Name)
 		}
 	}
 }
 
 // CertificateRequests returns what counts requests to the CA, which come one after the other, by the names that pilot-agent has for them:
 // num_outgoing_requests, num_failed_outgoing_requests, num_outgoing_retries, and outgoing_latency, the sum of their milliseconds.
-func CertificateRequests(agent prometheus.Registerer) func(latency time.Duration, err error) {
+func NewCSRObserver(agent prometheus.Registerer) func(latency time.Duration, err error) {
 	counter := func(name, help string) prometheus.Counter {
 		c := prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help, ConstLabels: prometheus.Labels{"request_type": "csr"}})
 		agent.MustRegister(c)
@@ -55,14 +55,14 @@ func CertificateRequests(agent prometheus.Registerer) func(latency time.Duration
 	failed := counter("num_failed_outgoing_requests", "Number of failed outgoing requests (e.g. to a token exchange server, CA, etc.)")
 	retries := counter("num_outgoing_retries", "Number of outgoing retry requests (e.g. to a token exchange server, CA, etc.)")
 	took := counter("outgoing_latency", "The latency of outgoing requests (e.g. to a token exchange server, CA, etc.) in milliseconds.")
-	again := false
+	lastFailed := false
 	return func(latency time.Duration, err error) {
 		all.Inc()
 		took.Add(float64(latency) / float64(time.Millisecond))
-		if again {
+		if lastFailed {
 			retries.Inc()
 		}
-		if again = err != nil; again {
+		if lastFailed = err != nil; lastFailed {
 			failed.Inc()
 		}
 	}

@@ -11,9 +11,9 @@ import (
 
 // certsPage answers /certs: envoy.admin.v3.Certificates with an entry per secret. (Envoy has one per TLS context, with chain and
 // roots together; here several contexts share a secret.)
-func (s *Server) certsPage(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveCerts(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.Certificates{}
-	for _, sec := range s.src.Secrets().Secrets() {
+	for _, sec := range s.sources.Secrets().Secrets() {
 		if len(sec.Chain)+len(sec.Anchors) == 0 {
 			continue
 		}
@@ -21,7 +21,7 @@ func (s *Server) certsPage(w http.ResponseWriter, _ *http.Request) {
 			CaCert: certificateDetails(sec.Name, sec.Anchors), CertChain: certificateDetails(sec.Name, sec.Chain),
 		})
 	}
-	writeJSON(w, out)
+	writeProtoJSON(w, out)
 }
 
 func certificateDetails(name string, certs []*x509.Certificate) []*adminv3.CertificateDetails {

@@ -18,13 +18,13 @@ import (
 )
 
 // clustersPage answers /clusters: lines of <cluster>::<endpoint>::<what>::<value>, or envoy.admin.v3.Clusters with ?format=json.
-func (s *Server) clustersPage(w http.ResponseWriter, r *http.Request) {
-	all := s.src.Clusters().All()
+func (s *Server) serveClusters(w http.ResponseWriter, r *http.Request) {
+	all := s.sources.Clusters().All()
 	if r.URL.Query().Get("format") == "json" {
-		writeJSON(w, clusterStatuses(all))
+		writeProtoJSON(w, clusterStatuses(all))
 		return
 	}
-	w.Header().Set("Content-Type", plainText)
+	w.Header().Set("Content-Type", contentTypeText)
 	b := bufio.NewWriter(w)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		writeCluster(b, all[name])
@@ -35,10 +35,10 @@ func (s *Server) clustersPage(w http.ResponseWriter, r *http.Request) {
 // hostStats are the figures of an endpoint, in the alphabetical order in which Envoy prints them.
 func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 	return []*adminv3.SimpleMetric{
-		{Name: "cx_active", Value: positive(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "cx_active", Value: clampToUint64(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "cx_connect_fail", Value: h.Stats.ConnectFail.Load()},
 		{Name: "cx_total", Value: h.Stats.ConnectTotal.Load()},
-		{Name: "rq_active", Value: positive(h.Active()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "rq_active", Value: clampToUint64(h.Active()), Type: adminv3.SimpleMetric_GAUGE},
 		{Name: "rq_error", Value: h.Stats.RequestsError.Load()},
 		{Name: "rq_success", Value: h.Stats.RequestsSuccess.Load()},
 		{Name: "rq_timeout", Value: h.Stats.RequestsTimeout.Load()},
@@ -46,24 +46,24 @@ func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
 	}
 }
 
-func positive(n int64) uint64 { return uint64(max(n, 0)) }
+func clampToUint64(n int64) uint64 { return uint64(max(n, 0)) }
 
 func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 	cfg := c.Config()
-	line := func(what string, value any) { _, _ = fmt.Fprintf(w, "%s::%s::%v\n", c.Name, what, value) }
+	line := func(name string, value any) { _, _ = fmt.Fprintf(w, "%s::%s::%v\n", c.Name, name, value) }
 	line("observability_name", c.Name)
-	l := cfg.Limits
+	l := cfg.CircuitBreakers
 	line("default_priority::max_connections", l.MaxConnections)
 	line("default_priority::max_pending_requests", l.MaxPending)
 	line("default_priority::max_requests", l.MaxRequests)
 	line("default_priority::max_retries", l.MaxRetries)
 	line("added_via_api", true)
-	if cfg.Refused != nil {
-		line("refused", cfg.Refused) // ours: Envoy has no such state
+	if cfg.ConfigErr != nil {
+		line("refused", cfg.ConfigErr) // ours: Envoy has no such state
 	}
 	for _, h := range c.Hosts() {
 		e := h.Endpoint()
-		line := func(what string, value any) { line(e.Display+"::"+what, value) }
+		line := func(name string, value any) { line(e.DisplayName+"::"+name, value) }
 		for _, st := range hostStats(h) {
 			line(st.GetName(), st.GetValue())
 		}
@@ -77,16 +77,16 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 		line("priority", e.Priority)
 		line("success_rate", -1)
 		line("local_origin_success_rate", -1)
-		if e.Refused != nil {
-			line("refused", e.Refused)
+		if e.ConfigErr != nil {
+			line("refused", e.ConfigErr)
 		}
 	}
 }
 
-const healthy = "healthy"
+const healthyFlag = "healthy"
 
 // edsHealth has Envoy's words for what istiod says of an endpoint that is not healthy.
-var edsHealth = map[compiled.Health]struct {
+var edsHealthNames = map[compiled.Health]struct {
 	flag   string
 	status corev3.HealthStatus
 }{
@@ -98,24 +98,24 @@ var edsHealth = map[compiled.Health]struct {
 // healthFlags says in Envoy's words why an endpoint is not used. A silent one is like one whose health checks get no answer in time.
 func healthFlags(h *cluster.Host) string {
 	flags := ""
-	if h.Silence() != cluster.Answering {
+	if h.Liveness() != cluster.Responsive {
 		flags += "/failed_active_hc"
 	}
 	if h.Ejected() {
 		flags += "/failed_outlier_check"
 	}
-	flags += edsHealth[h.Endpoint().Health].flag
-	if h.Silence() != cluster.Answering {
+	flags += edsHealthNames[h.Endpoint().Health].flag
+	if h.Liveness() != cluster.Responsive {
 		flags += "/active_hc_timeout"
 	}
-	return cmp.Or(flags, healthy)
+	return cmp.Or(flags, healthyFlag)
 }
 
 func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {
 	out := &adminv3.Clusters{}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		c := all[name]
-		l := c.Config().Limits
+		l := c.Config().CircuitBreakers
 		status := &adminv3.ClusterStatus{
 			Name: name, AddedViaApi: true, ObservabilityName: name,
 			CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
@@ -134,9 +134,9 @@ func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {
 func hostStatus(h *cluster.Host) *adminv3.HostStatus {
 	e := h.Endpoint()
 	return &adminv3.HostStatus{
-		Address: parseAddress(e.Display), HealthStatus: &adminv3.HostHealthStatus{
-			EdsHealthStatus: cmp.Or(edsHealth[e.Health].status, corev3.HealthStatus_HEALTHY), FailedOutlierCheck: h.Ejected(),
-			FailedActiveHealthCheck: h.Silence() != cluster.Answering, ActiveHcTimeout: h.Silence() != cluster.Answering,
+		Address: parseAddress(e.DisplayName), HealthStatus: &adminv3.HostHealthStatus{
+			EdsHealthStatus: cmp.Or(edsHealthNames[e.Health].status, corev3.HealthStatus_HEALTHY), FailedOutlierCheck: h.Ejected(),
+			FailedActiveHealthCheck: h.Liveness() != cluster.Responsive, ActiveHcTimeout: h.Liveness() != cluster.Responsive,
 		},
 		Weight: e.Weight, Hostname: e.Hostname, Priority: e.Priority, Stats: hostStats(h),
 		Locality: &corev3.Locality{Region: e.Locality.Region, Zone: e.Locality.Zone, SubZone: e.Locality.SubZone},

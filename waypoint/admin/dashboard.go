@@ -16,16 +16,16 @@ type Replicas interface {
 	// Name returns the waypoint's name.
 	Name() string
 	// Top returns the merged /top response.
-	Top(ctx context.Context) *Top
+	Top(ctx context.Context) *TopSnapshot
 	// Get returns each pod's response to a GET request, by pod name.
 	Get(ctx context.Context, path string) (map[string][]byte, error)
 	// Tap calls emit for each line of every pod's /tap stream, and report when
 	// the coverage changes, until ctx is canceled.
-	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*Coverage)) error
+	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*ReplicaCoverage)) error
 }
 
 // Coverage describes which of a waypoint's replicas a merged result includes.
-type Coverage struct {
+type ReplicaCoverage struct {
 	Covered int              `json:"covered"`
 	Total   int              `json:"total"`
 	Missing []MissingReplica `json:"missing,omitempty"`
@@ -40,7 +40,7 @@ type MissingReplica struct {
 }
 
 // String returns a summary, followed by one line for each missing replica.
-func (c *Coverage) String() string {
+func (c *ReplicaCoverage) String() string {
 	lines := []string{fmt.Sprintf("%d of %d replicas", c.Covered, c.Total)}
 	for _, m := range c.Missing {
 		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
@@ -56,24 +56,24 @@ func (c *Coverage) String() string {
 // the admin port, it rejects requests from other hosts and other sites.
 func Dashboard(replicas Replicas) http.Handler {
 	d := dashboard{replicas}
-	pages := []page{
-		{"/census", "report of unsupported configuration (?format=json)", false, d.census},
-		{"/certs", "certificates of all replicas", false, d.certs},
+	pages := []adminEndpoint{
+		{"/census", "report of unsupported configuration (?format=json)", false, d.serveSupportReport},
+		{"/certs", "certificates of all replicas", false, d.serveCerts},
 		{"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)", false, d.serveHistory},
-		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, d.services},
-		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.metrics},
-		{"/tap", "live stream of completed requests as JSON lines", false, d.tap},
-		{"/top", "request totals by route and decisions by policy", false, d.top},
+		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, d.serveServices},
+		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.serveMetrics},
+		{"/tap", "live stream of completed requests as JSON lines", false, d.serveTap},
+		{"/top", "request totals by route and decisions by policy", false, d.serveTop},
 	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
 		writeIndex(w, replicas.Name(), "", pages)
 	})
-	for _, name := range parts {
-		mux.Handle("GET /"+name, asset(name))
+	for _, name := range uiAssetNames {
+		mux.Handle("GET /"+name, assetHandler(name))
 	}
 	for _, p := range pages {
-		mux.Handle("GET "+p.path, p.serve)
+		mux.Handle("GET "+p.path, p.handler)
 	}
 	return localOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-cache, max-age=0")
@@ -89,12 +89,12 @@ func Dashboard(replicas Replicas) http.Handler {
 
 type dashboard struct{ replicas Replicas }
 
-func (d dashboard) top(w http.ResponseWriter, r *http.Request) {
-	answerJSON(w, d.replicas.Top(r.Context()))
+func (d dashboard) serveTop(w http.ResponseWriter, r *http.Request) {
+	writeJSONValue(w, d.replicas.Top(r.Context()))
 }
 
-func (d dashboard) tap(w http.ResponseWriter, r *http.Request) {
-	filter := tapFilter(r.URL.Query())
+func (d dashboard) serveTap(w http.ResponseWriter, r *http.Request) {
+	filter := parseTapFilter(r.URL.Query())
 	if err := filter.Check(); err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
@@ -104,7 +104,7 @@ func (d dashboard) tap(w http.ResponseWriter, r *http.Request) {
 	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapLine) error {
 		started = true
 		return errors.Join(out.Encode(line), controller.Flush())
-	}, func(*Coverage) {})
+	}, func(*ReplicaCoverage) {})
 	if err != nil && !started {
 		http.Error(w, err.Error(), http.StatusBadGateway)
 	}

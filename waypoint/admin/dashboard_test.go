@@ -12,15 +12,15 @@ import (
 // twoReplicas responds to each path with the bodies of pods "a" and "b".
 type twoReplicas map[string][2]string
 
-func (twoReplicas) Name() string             { return "<waypoint>" }
-func (twoReplicas) Top(context.Context) *Top { return &Top{} }
+func (twoReplicas) Name() string                     { return "<waypoint>" }
+func (twoReplicas) Top(context.Context) *TopSnapshot { return &TopSnapshot{} }
 
 func (r twoReplicas) Get(_ context.Context, path string) (map[string][]byte, error) {
 	path, _, _ = strings.Cut(path, "?")
 	return map[string][]byte{"a": []byte(r[path][0]), "b": []byte(r[path][1])}, nil
 }
 
-func (twoReplicas) Tap(_ context.Context, _ url.Values, emit func(*TapLine) error, _ func(*Coverage)) error {
+func (twoReplicas) Tap(_ context.Context, _ url.Values, emit func(*TapLine) error, _ func(*ReplicaCoverage)) error {
 	return emit(&TapLine{Pod: "a"})
 }
 

@@ -35,11 +35,11 @@ func FuzzQueries(f *testing.F) {
 	logger := slog.New(slog.DiscardHandler)
 	client, err := xdsclient.New(xdsclient.Config{ // it is never run
 		Target: "127.0.0.1:1", Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger, Wildcard: []string{xdsclient.TypeCluster},
-	}, &world{})
+	}, &testEnv{})
 	if err != nil {
 		f.Fatal(err)
 	}
-	empty := &world{client: client, secrets: identity.NewStore(identity.StoreOptions{}), clusters: cluster.NewManager(cluster.Options{Logger: logger})}
+	empty := &testEnv{client: client, secrets: identity.NewStore(identity.StoreOptions{}), clusters: cluster.NewManager(cluster.Options{Logger: logger})}
 	f.Cleanup(empty.clusters.Close)
 	empty.report.Store(&config.Report{})
 	h := New(empty.sources(), Options{Logger: logger}).adminHandler()

@@ -15,7 +15,7 @@ func (s *Server) healthHandler() http.Handler {
 			w.WriteHeader(http.StatusNotFound)
 			return
 		}
-		s.healthz(w, r)
+		s.serveReadiness(w, r)
 	})
 }
 
@@ -23,27 +23,27 @@ const readyPath = "/healthz/ready"
 
 // healthz serves the readiness probe: 200 without a body, or 503 with the reason.
 // Each reason is logged once, because a starting pod is probed every second.
-func (s *Server) healthz(w http.ResponseWriter, r *http.Request) {
+func (s *Server) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	level, line := slog.LevelInfo, "Envoy proxy is ready"
-	if err := s.ready(); err != nil {
+	if err := s.checkReady(); err != nil {
 		level, line = slog.LevelWarn, "Envoy proxy is NOT ready: "+err.Error()
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else if strings.HasPrefix(r.UserAgent(), "kube-probe/") {
 		// Traffic begins after this probe, possibly before a running "waypoint top"
 		// has connected to the new pod. Count routes for its usual 30 seconds, so
 		// that top misses no request during a rollout.
-		s.firstProbe.Do(func() { s.src.Registry().Routes.Snapshot() })
+		s.firstProbe.Do(func() { s.sources.Registry().Routes.Snapshot() })
 	}
-	if s.probed.Swap(line) != line {
+	if s.lastProbeLog.Swap(line) != line {
 		s.log.Log(context.Background(), level, line)
 	}
 }
 
 // ready asks whether the pod may be sent traffic and notes the first time.
-func (s *Server) ready() error {
-	err := s.src.Ready()
+func (s *Server) checkReady() error {
+	err := s.sources.Ready()
 	if err == nil {
-		s.startup.CompareAndSwap(nil, new(time.Since(s.src.Started())))
+		s.startupDuration.CompareAndSwap(nil, new(time.Since(s.sources.Started())))
 	}
 	return err
 }

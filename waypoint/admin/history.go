@@ -25,7 +25,7 @@ func historyHosts(w http.ResponseWriter, r *http.Request) ([]string, bool) {
 
 func (s *Server) serveHistory(w http.ResponseWriter, r *http.Request) {
 	if hosts, ok := historyHosts(w, r); ok {
-		answerJSON(w, s.src.History().Report(hosts))
+		writeJSONValue(w, s.sources.History().Report(hosts))
 	}
 }
 
@@ -34,7 +34,7 @@ func (d dashboard) serveHistory(w http.ResponseWriter, r *http.Request) {
 	if !ok {
 		return
 	}
-	if reports, ok := gather[history.Report](d, w, r, "/history?"+url.Values{"host": hosts}.Encode()); ok {
-		answerJSON(w, history.Merge(reports))
+	if reports, ok := gatherJSON[history.Report](d, w, r, "/history?"+url.Values{"host": hosts}.Encode()); ok {
+		writeJSONValue(w, history.Merge(reports))
 	}
 }

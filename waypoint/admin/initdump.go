@@ -9,7 +9,7 @@ import (
 )
 
 // initDumpPage answers /init_dump: what start-up, or the latest push, still waits for.
-func (s *Server) initDumpPage(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveInitDump(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.UnreadyTargetsDumps{}
 	add := func(name string, targets []string) {
 		if len(targets) > 0 {
@@ -17,21 +17,21 @@ func (s *Server) initDumpPage(w http.ResponseWriter, _ *http.Request) {
 				&adminv3.UnreadyTargetsDumps_UnreadyTargetsDump{Name: name, TargetNames: targets})
 		}
 	}
-	if err := s.ready(); err != nil {
+	if err := s.checkReady(); err != nil {
 		add("server", []string{err.Error()})
 	}
 	var clusters, secrets []string
-	for _, e := range s.src.XDS().Snapshot(xdsclient.TypeCluster).Entries {
-		if e.Accepted != nil && s.warming(e.Name) {
+	for _, e := range s.sources.XDS().Snapshot(xdsclient.TypeCluster).Entries {
+		if e.Accepted != nil && s.isClusterWarming(e.Name) {
 			clusters = append(clusters, "cluster "+e.Name)
 		}
 	}
-	for _, sec := range s.src.Secrets().Secrets() {
+	for _, sec := range s.sources.Secrets().Secrets() {
 		if sec.Warming {
 			secrets = append(secrets, "secret "+sec.Name)
 		}
 	}
 	add("cluster manager", clusters)
 	add("secrets", secrets)
-	writeJSON(w, out)
+	writeProtoJSON(w, out)
 }

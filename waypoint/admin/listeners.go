@@ -10,7 +10,7 @@ import (
 
 // listenersPage answers /listeners: name::address lines, or envoy.admin.v3.Listeners with ?format=json. Besides the listeners that
 // came by xDS it has the health and metrics ports, which are static listeners in Envoy.
-func (s *Server) listenersPage(w http.ResponseWriter, r *http.Request) {
+func (s *Server) serveListeners(w http.ResponseWriter, r *http.Request) {
 	var lines strings.Builder
 	out := &adminv3.Listeners{}
 	add := func(name string, addresses ...fmt.Stringer) {
@@ -25,12 +25,12 @@ func (s *Server) listenersPage(w http.ResponseWriter, r *http.Request) {
 		}
 		out.ListenerStatuses = append(out.ListenerStatuses, status)
 	}
-	for _, p := range []*port{&s.health, &s.prometheus} {
+	for _, p := range []*portServer{&s.health, &s.prometheus} {
 		if p.listener != nil {
 			add(p.name, p.addr())
 		}
 	}
-	for _, l := range s.src.Program().Listeners {
+	for _, l := range s.sources.CompiledConfig().Listeners {
 		var addresses []fmt.Stringer
 		for _, a := range l.Addresses {
 			addresses = append(addresses, a)
@@ -38,8 +38,8 @@ func (s *Server) listenersPage(w http.ResponseWriter, r *http.Request) {
 		add(l.Name, addresses...)
 	}
 	if r.URL.Query().Get("format") == "json" {
-		writeJSON(w, out)
+		writeProtoJSON(w, out)
 		return
 	}
-	say(w, http.StatusOK, plainText, lines.String())
+	writeResponse(w, http.StatusOK, contentTypeText, lines.String())
 }

@@ -12,8 +12,8 @@ import (
 
 // logLevel is a level by Envoy's name.
 type logLevel struct {
-	name string
-	slog slog.Level
+	name      string
+	slogLevel slog.Level
 }
 
 // logLevels are Envoy's, finest first, on slog's scale, which has room between its own four.
@@ -35,17 +35,17 @@ const mainLogger = "main"
 // loggers are the levels by logger. This program's log is not divided like Envoy's: a line appears if any logger's level lets it.
 // So to set one logger to debug shows what it has to say, and what the others have as well; the levels that are shown are those
 // that were set.
-type loggers struct {
-	mu     sync.Mutex
-	out    *slog.LevelVar
-	levels map[string]logLevel
+type loggerLevels struct {
+	mu             sync.Mutex
+	effectiveLevel *slog.LevelVar
+	levels         map[string]logLevel
 }
 
-func newLoggers(out *slog.LevelVar) *loggers {
-	l := &loggers{out: out, levels: make(map[string]logLevel, len(loggerNames))}
+func newLoggerLevels(out *slog.LevelVar) *loggerLevels {
+	l := &loggerLevels{effectiveLevel: out, levels: make(map[string]logLevel, len(loggerNames))}
 	at := logLevels[len(logLevels)-1]
 	for _, level := range slices.Backward(logLevels) {
-		if level.slog >= out.Level() {
+		if level.slogLevel >= out.Level() {
 			at = level
 		}
 	}
@@ -56,10 +56,10 @@ func newLoggers(out *slog.LevelVar) *loggers {
 }
 
 // setting is one change; an empty logger means all of them.
-type setting struct{ logger, level string }
+type levelChange struct{ logger, level string }
 
 // set makes the changes, all of them or none.
-func (l *loggers) set(changes []setting) error {
+func (l *loggerLevels) applyChanges(changes []levelChange) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	levels := maps.Clone(l.levels)
@@ -79,23 +79,23 @@ func (l *loggers) set(changes []setting) error {
 	}
 	l.levels = levels
 	if len(changes) > 0 {
-		finest := logLevels[len(logLevels)-1].slog
+		finest := logLevels[len(logLevels)-1].slogLevel
 		for _, level := range l.levels {
-			finest = min(finest, level.slog)
+			finest = min(finest, level.slogLevel)
 		}
-		l.out.Set(finest)
+		l.effectiveLevel.Set(finest)
 	}
 	return nil
 }
 
-func (l *loggers) level(logger string) string {
+func (l *loggerLevels) levelName(logger string) string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.levels[logger].name
 }
 
 // String lists the levels as POST /logging answers.
-func (l *loggers) String() string {
+func (l *loggerLevels) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var b strings.Builder

@@ -9,11 +9,11 @@ import (
 )
 
 // loggingPage answers POST /logging: shows the levels after what the parameter changes.
-func (s *Server) loggingPage(w http.ResponseWriter, r *http.Request) {
-	w.Header().Set("Content-Type", plainText)
-	changes, err := logChanges(r.URL.Query())
+func (s *Server) serveLogging(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", contentTypeText)
+	changes, err := parseLevelChanges(r.URL.Query())
 	if err == nil {
-		err = s.loggers.set(changes)
+		err = s.loggers.applyChanges(changes)
 	}
 	if err != nil {
 		w.WriteHeader(http.StatusBadRequest)
@@ -31,7 +31,7 @@ func (s *Server) loggingPage(w http.ResponseWriter, r *http.Request) {
 }
 
 // logChanges reads the one parameter.
-func logChanges(q url.Values) ([]setting, error) {
+func parseLevelChanges(q url.Values) ([]levelChange, error) {
 	if len(q) > 1 {
 		return nil, errors.New("only one parameter is allowed")
 	}
@@ -39,21 +39,21 @@ func logChanges(q url.Values) ([]setting, error) {
 		value := values[len(values)-1]
 		switch key {
 		case "level":
-			return []setting{{"", value}}, nil
+			return []levelChange{{"", value}}, nil
 		case "paths":
-			var out []setting
+			var out []levelChange
 			for item := range strings.SplitSeq(value, ",") {
 				name, level, ok := strings.Cut(item, ":")
 				if !ok || name == "" {
 					return nil, fmt.Errorf("invalid entry %q: expected name:level", item)
 				}
-				out = append(out, setting{name, level})
+				out = append(out, levelChange{name, level})
 			}
 			return out, nil
 		case "":
 			return nil, errors.New("logger name is empty")
 		default:
-			return []setting{{key, value}}, nil
+			return []levelChange{{key, value}}, nil
 		}
 	}
 	return nil, nil

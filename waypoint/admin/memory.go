@@ -9,13 +9,13 @@ import (
 )
 
 // memoryPage answers /memory: envoy.admin.v3.Memory, with what the Go runtime has that corresponds.
-func (s *Server) memoryPage(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, readMemory())
+func (s *Server) serveMemory(w http.ResponseWriter, _ *http.Request) {
+	writeProtoJSON(w, readMemory())
 }
 
 // readMemory is what runtime/metrics says, without stopping the world. All in bytes.
 func readMemory() *adminv3.Memory {
-	v := readMetrics(
+	v := readRuntimeMetrics(
 		"/memory/classes/heap/objects:bytes",  // live objects and those not collected yet
 		"/memory/classes/heap/unused:bytes",   // reserved for objects and empty
 		"/memory/classes/heap/free:bytes",     // free, and could be given back
@@ -26,7 +26,7 @@ func readMemory() *adminv3.Memory {
 	return &adminv3.Memory{Allocated: objects, HeapSize: objects + unused + free, PageheapUnmapped: released, PageheapFree: free, TotalPhysicalBytes: total - released}
 }
 
-func readMetrics(names ...string) []metrics.Sample {
+func readRuntimeMetrics(names ...string) []metrics.Sample {
 	samples := make([]metrics.Sample, len(names))
 	for i, n := range names {
 		samples[i].Name = n
@@ -36,7 +36,7 @@ func readMetrics(names ...string) []metrics.Sample {
 }
 
 // contentionPage answers /contention. Envoy counts cycles there; Go knows the time.
-func (s *Server) contentionPage(w http.ResponseWriter, _ *http.Request) {
-	v := readMetrics("/sync/mutex/wait/total:seconds")
-	say(w, http.StatusOK, plainText, fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n", v[0].Value.Float64()))
+func (s *Server) serveContention(w http.ResponseWriter, _ *http.Request) {
+	v := readRuntimeMetrics("/sync/mutex/wait/total:seconds")
+	writeResponse(w, http.StatusOK, contentTypeText, fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n", v[0].Value.Float64()))
 }

@@ -15,7 +15,7 @@ import (
 )
 
 func TestHealthPort(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	health := w.server.HealthAddr()
 	if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusOK || a.body != "" {
 		t.Errorf("%+v", a)
@@ -26,7 +26,7 @@ func TestHealthPort(t *testing.T) {
 		}
 	}
 	reason := errors.New("config not received from XDS server (is Istiod running?): cds updates: 0 successful")
-	w.ready.Store(&reason)
+	w.readyErr.Store(&reason)
 	for range 3 {
 		if a := w.do(http.MethodGet, health, "/healthz/ready"); a.status != http.StatusServiceUnavailable || !strings.Contains(a.body, "is Istiod running?") {
 			t.Errorf("%+v", a)
@@ -38,19 +38,19 @@ func TestHealthPort(t *testing.T) {
 }
 
 func TestKubeletProbeStartsRouteCounts(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.do(http.MethodGet, w.server.HealthAddr(), "/healthz/ready")
-	if w.server.src.Registry().Routes.On() {
+	if w.server.sources.Registry().Routes.On() {
 		t.Error("routes are counted before the kubelet's first probe")
 	}
-	w.ask(http.MethodGet, w.server.HealthAddr(), "/healthz/ready", http.Header{"User-Agent": {"kube-probe/1.34"}})
-	if !w.server.src.Registry().Routes.On() {
+	w.doWithHeader(http.MethodGet, w.server.HealthAddr(), "/healthz/ready", http.Header{"User-Agent": {"kube-probe/1.34"}})
+	if !w.server.sources.Registry().Routes.On() {
 		t.Error("routes are not counted after the kubelet's first probe")
 	}
 }
 
 func TestStatusPort(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	status := w.server.StatusAddr()
 	if a := w.do(http.MethodGet, status, "/healthz/ready"); a.status != http.StatusOK {
 		t.Errorf("%+v", a)
@@ -68,7 +68,7 @@ func TestStatusPort(t *testing.T) {
 			}
 		}
 	}
-	zipped := w.ask(http.MethodGet, status, "/metrics", http.Header{"Accept-Encoding": {"gzip"}})
+	zipped := w.doWithHeader(http.MethodGet, status, "/metrics", http.Header{"Accept-Encoding": {"gzip"}})
 	z, err := gzip.NewReader(strings.NewReader(zipped.body))
 	if err != nil || zipped.header.Get("Content-Encoding") != "gzip" {
 		t.Fatal(err, zipped.header)
@@ -96,9 +96,9 @@ func TestStatusPort(t *testing.T) {
 }
 
 // Requests to the CA have the names that pilot-agent gives them.
-func TestCertificateRequests(t *testing.T) {
+func TestCSRObserverUsesAgentMetricNames(t *testing.T) {
 	r := metrics.NewRegistry(metrics.MeshOptions{}, nil)
-	observe := CertificateRequests(r.Agent)
+	observe := NewCSRObserver(r.Agent)
 	observe(1500*time.Microsecond, errors.New("unavailable"))
 	observe(500*time.Microsecond, nil)
 	observe(time.Millisecond, nil)
@@ -118,8 +118,8 @@ func TestCertificateRequests(t *testing.T) {
 }
 
 // From another machine there is readiness and metrics, and nothing that tells or does more.
-func TestStatusPortFromOutside(t *testing.T) {
-	w := newWorld(t)
+func TestStatusPortRestrictsRemoteClients(t *testing.T) {
+	w := newTestEnv(t)
 	h := w.server.statusHandler()
 	for _, remote := range []string{"10.0.0.9:40000", "[fd00::9]:40000", "[::ffff:10.0.0.9]:40000", "nonsense", ""} {
 		for _, r := range []*http.Request{
@@ -160,8 +160,8 @@ func TestStatusPortFromOutside(t *testing.T) {
 
 // A port is forwarded to a developer's localhost, and a page in the browser there asks: under a name that it has made to lead there, or under its own. It learns
 // nothing and changes nothing. Probes and scrapers name the pod by whatever they like.
-func TestPagesOfOtherSites(t *testing.T) {
-	w := newWorld(t)
+func TestCrossSiteRequestsAreRejected(t *testing.T) {
+	w := newTestEnv(t)
 	const own, foreign = http.StatusOK, http.StatusForbidden
 	quit := func() { <-w.quit }
 	for _, c := range []struct {
@@ -186,11 +186,11 @@ func TestPagesOfOtherSites(t *testing.T) {
 		{"localhost:PORT", "null", foreign},
 	} {
 		for _, p := range []struct {
-			addr   net.Addr
-			method string
-			path   string
-			open   bool   // to everybody
-			obeyed func() // waits until it has been
+			addr        net.Addr
+			method      string
+			path        string
+			open        bool   // to everybody
+			awaitEffect func() // waits until it has been
 		}{
 			{w.server.AdminAddr(), http.MethodGet, "/config_dump", false, nil}, {w.server.AdminAddr(), http.MethodGet, "/", false, nil},
 			{w.server.AdminAddr(), http.MethodGet, "/ready", false, nil}, {w.server.AdminAddr(), http.MethodPost, "/logging?level=info", false, nil},
@@ -208,12 +208,12 @@ func TestPagesOfOtherSites(t *testing.T) {
 			if p.open {
 				want = own
 			}
-			a := w.ask(p.method, p.addr, p.path, header)
+			a := w.doWithHeader(p.method, p.addr, p.path, header)
 			if a.status != want {
 				t.Errorf("%s %s for %s, page of %q: %d %.80s, want %d", p.method, p.path, c.host, c.origin, a.status, a.body, want)
 			}
-			if a.status == own && p.obeyed != nil {
-				p.obeyed()
+			if a.status == own && p.awaitEffect != nil {
+				p.awaitEffect()
 			}
 		}
 	}
@@ -227,7 +227,7 @@ func TestPagesOfOtherSites(t *testing.T) {
 }
 
 func TestPrometheusPort(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	a := w.do(http.MethodGet, w.server.PrometheusAddr(), "/stats/prometheus")
 	if a.status != http.StatusOK || !strings.Contains(a.body, `istio_build{component="proxy",tag="1.31.0"} 1`) || strings.Contains(a.body, "istio_agent_") {
 		t.Errorf("%+v", a)
@@ -239,8 +239,8 @@ func TestPrometheusPort(t *testing.T) {
 	}
 }
 
-func TestAddresses(t *testing.T) {
-	w := newWorld(t)
+func TestListenAddresses(t *testing.T) {
+	w := newTestEnv(t)
 	src := w.sources()
 	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil || !strings.Contains(err.Error(), "loopback") {
 		t.Errorf("the admin port may be bound to all addresses: %v", err)

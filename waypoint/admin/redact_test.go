@@ -24,26 +24,26 @@ func mustAny(t *testing.T, m proto.Message) *anypb.Any {
 	return a
 }
 
-func text(s string) *corev3.DataSource {
+func inlineDataSource(s string) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
 }
 
 func upstreamTLS() *tlsv3.UpstreamTlsContext {
 	return &tlsv3.UpstreamTlsContext{Sni: "shown", CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
-		CertificateChain: text("chain"), PrivateKey: text("hidden key"), Password: &corev3.DataSource{
+		CertificateChain: inlineDataSource("chain"), PrivateKey: inlineDataSource("hidden key"), Password: &corev3.DataSource{
 			Specifier: &corev3.DataSource_InlineBytes{InlineBytes: []byte("hidden password")},
 		},
 	}}}}
 }
 
-func withSocket(a *anypb.Any) *clusterv3.Cluster {
+func clusterWithSocket(a *anypb.Any) *clusterv3.Cluster {
 	return &clusterv3.Cluster{Name: "c", TransportSocket: &corev3.TransportSocket{
 		Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a},
 	}}
 }
 
 // A key two Anys deep does not come out, whether it is a message or the JSON of one.
-func TestRedact(t *testing.T) {
+func TestRedactNestedSecrets(t *testing.T) {
 	js, err := protojson.Marshal(upstreamTLS())
 	if err != nil {
 		t.Fatal(err)
@@ -54,11 +54,11 @@ func TestRedact(t *testing.T) {
 	}
 	for name, socket := range map[string]*anypb.Any{
 		"message":      mustAny(t, upstreamTLS()),
-		"typed struct": mustAny(t, &udpav1.TypedStruct{TypeUrl: typePrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st}),
+		"typed struct": mustAny(t, &udpav1.TypedStruct{TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: st}),
 	} {
-		original := mustAny(t, withSocket(socket))
+		original := mustAny(t, clusterWithSocket(socket))
 		before := proto.Clone(original)
-		js, err := toJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(original)})
+		js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(original)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -79,29 +79,29 @@ func TestRedact(t *testing.T) {
 
 // What holds no secret is the very Any that came.
 func TestRedactKeepsBytes(t *testing.T) {
-	a := mustAny(t, withSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
+	a := mustAny(t, clusterWithSocket(mustAny(t, &tlsv3.UpstreamTlsContext{Sni: "x"})))
 	if redact(a) != a {
 		t.Error("a resource without secrets was encoded anew")
 	}
 }
 
 // A known type with bytes that are none of it costs the extensions of that resource, not the dump.
-func TestBrokenExtension(t *testing.T) {
-	broken := mustAny(t, withSocket(&anypb.Any{TypeUrl: typePrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff}}))
-	js, err := toJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(broken)})
+func TestDumpToleratesMalformedExtension(t *testing.T) {
+	broken := mustAny(t, clusterWithSocket(&anypb.Any{TypeUrl: typeURLPrefix + "envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", Value: []byte{0xff}}))
+	js, err := marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(broken)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if got := string(js); !strings.Contains(got, `"undecoded_sha256"`) || !strings.Contains(strings.ReplaceAll(got, " ", ""), `"name":"c"`) {
 		t.Error(got)
 	}
-	nameless := mustAny(t, withSocket(&anypb.Any{Value: []byte("x")}))
-	js, err = toJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(nameless)})
-	if err != nil || !strings.Contains(string(js), typePrefix+"envoy.config.cluster.v3.Cluster") {
+	nameless := mustAny(t, clusterWithSocket(&anypb.Any{Value: []byte("x")}))
+	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(nameless)})
+	if err != nil || !strings.Contains(string(js), typeURLPrefix+"envoy.config.cluster.v3.Cluster") {
 		t.Errorf("%s, %v", js, err)
 	}
-	garbage := &anypb.Any{TypeUrl: typePrefix + "envoy.config.cluster.v3.Cluster", Value: []byte{0xff}}
-	js, err = toJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(garbage)})
+	garbage := &anypb.Any{TypeUrl: typeURLPrefix + "envoy.config.cluster.v3.Cluster", Value: []byte{0xff}}
+	js, err = marshalProtoJSON(&adminv3.ClustersConfigDump_DynamicCluster{Cluster: redact(garbage)})
 	if err != nil || !strings.Contains(string(js), "undecoded_bytes") {
 		t.Errorf("%s, %v", js, err)
 	}

@@ -19,7 +19,7 @@ func TestEndpointsAreDocumented(t *testing.T) {
 		got = append(got, string(m[1]))
 	}
 	want := []string{"GET /"}
-	for _, p := range newWorld(t).server.pages() {
+	for _, p := range newTestEnv(t).server.endpoints() {
 		if p.mutates {
 			want = append(want, "POST "+p.path)
 		} else {

@@ -12,14 +12,14 @@ import (
 )
 
 // indent is what a level of Envoy's JSON is indented by.
-const indent = " "
+const jsonIndent = " "
 
 // toJSON renders a message in proto-JSON with the names of the protos, which Kiali reads. Messages of unknown types in Anys are
 // described instead of shown ([resolver]). Where one that is known does not decode, less and less is decoded until it works: one
 // broken extension must not cost the dump.
-func toJSON(m proto.Message) (b []byte, err error) {
-	for _, depth := range depths {
-		b, err = protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true, Resolver: resolver{protoregistry.GlobalTypes, depth}}.Marshal(m)
+func marshalProtoJSON(m proto.Message) (b []byte, err error) {
+	for _, depth := range decodeLevels {
+		b, err = protojson.MarshalOptions{UseProtoNames: true, AllowPartial: true, Resolver: fallbackResolver{protoregistry.GlobalTypes, depth}}.Marshal(m)
 		if err == nil {
 			break
 		}
@@ -28,33 +28,33 @@ func toJSON(m proto.Message) (b []byte, err error) {
 }
 
 // say answers with a text.
-func say(w http.ResponseWriter, status int, contentType, text string) {
+func writeResponse(w http.ResponseWriter, status int, contentType, text string) {
 	w.Header().Set("Content-Type", contentType)
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, text) // fails only if the client has gone
 }
 
 // fixed is a page that always says the same.
-func fixed(status int, contentType, text string) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) { say(w, status, contentType, text) }
+func staticHandler(status int, contentType, text string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) { writeResponse(w, status, contentType, text) }
 }
 
 // writeJSON answers with a message, fields with default values included, since scripts read them ("state": "LIVE").
-func writeJSON(w http.ResponseWriter, m proto.Message) {
-	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: resolver{Types: protoregistry.GlobalTypes}}.Marshal(m)
+func writeProtoJSON(w http.ResponseWriter, m proto.Message) {
+	b, err := protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: fallbackResolver{Types: protoregistry.GlobalTypes}}.Marshal(m)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}
 	var out bytes.Buffer
-	_ = json.Indent(&out, b, "", indent) // what protojson wrote is JSON
-	say(w, http.StatusOK, jsonText, out.String()+"\n")
+	_ = json.Indent(&out, b, "", jsonIndent) // what protojson wrote is JSON
+	writeResponse(w, http.StatusOK, contentTypeJSON, out.String()+"\n")
 }
 
 // answerJSON answers with anything that is no message of Envoy's.
-func answerJSON(w http.ResponseWriter, v any) {
-	w.Header().Set("Content-Type", jsonText)
+func writeJSONValue(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", contentTypeJSON)
 	out := json.NewEncoder(w)
-	out.SetIndent("", indent)
+	out.SetIndent("", jsonIndent)
 	_ = out.Encode(v) // fails only if the client has gone
 }

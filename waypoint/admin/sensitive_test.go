@@ -16,7 +16,7 @@ import (
 )
 
 // Every field that any linked type marks as sensitive is redacted, wherever it stands: in a message, and in either kind of JSON that stands for one.
-func TestEverySensitiveField(t *testing.T) {
+func TestEverySensitiveFieldIsRedacted(t *testing.T) {
 	hidden, tried := []byte("hidden"), 0
 	protoregistry.GlobalTypes.RangeMessages(func(mt protoreflect.MessageType) bool {
 		fds := mt.Descriptor().Fields()
@@ -27,11 +27,11 @@ func TestEverySensitiveField(t *testing.T) {
 			}
 			tried++
 			m := mt.New()
-			fill(m, fd, 4)
+			fillWithSecret(m, fd, 4)
 			for form, a := range map[string]*anypb.Any{
 				"message":  mustAny(t, m.Interface()),
-				"JSON":     mustAny(t, &udpav1.TypedStruct{TypeUrl: typePrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
-				"new JSON": mustAny(t, &xdsv3.TypedStruct{TypeUrl: typePrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
+				"JSON":     mustAny(t, &udpav1.TypedStruct{TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
+				"new JSON": mustAny(t, &xdsv3.TypedStruct{TypeUrl: typeURLPrefix + string(mt.Descriptor().FullName()), Value: asStruct(t, m.Interface())}),
 			} {
 				if !bytes.Contains(a.GetValue(), hidden) && !bytes.Contains(a.GetValue(), []byte("aGlkZGVu")) {
 					t.Fatalf("%s has no secret to hide", fd.FullName())
@@ -49,7 +49,7 @@ func TestEverySensitiveField(t *testing.T) {
 }
 
 // fill gives a field a secret, and all texts below it.
-func fill(m protoreflect.Message, fd protoreflect.FieldDescriptor, depth int) {
+func fillWithSecret(m protoreflect.Message, fd protoreflect.FieldDescriptor, depth int) {
 	secret := func(fd protoreflect.FieldDescriptor) protoreflect.Value {
 		if fd.Kind() == protoreflect.BytesKind {
 			return protoreflect.ValueOfBytes([]byte("hidden"))
@@ -72,7 +72,7 @@ func fill(m protoreflect.Message, fd protoreflect.FieldDescriptor, depth int) {
 			return
 		}
 		for i := range m.Descriptor().Fields().Len() {
-			fill(m, m.Descriptor().Fields().Get(i), depth-1)
+			fillWithSecret(m, m.Descriptor().Fields().Get(i), depth-1)
 		}
 	}
 	switch {

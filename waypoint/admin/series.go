@@ -8,13 +8,13 @@ import (
 
 // seriesPage answers /series: how many label sets Istio's metrics have, how many did not fit, and which labels have many values; with
 // ?format=json as JSON. Envoy has no such page, and no bound.
-func (s *Server) seriesPage(w http.ResponseWriter, r *http.Request) {
-	c := s.src.Registry().Mesh.Cardinality()
+func (s *Server) serveSeries(w http.ResponseWriter, r *http.Request) {
+	c := s.sources.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {
-		answerJSON(w, c)
+		writeJSONValue(w, c)
 		return
 	}
-	w.Header().Set("Content-Type", plainText)
+	w.Header().Set("Content-Type", contentTypeText)
 	_, _ = fmt.Fprintf(w, "label sets: %d of %d; unused label sets expire after %v, or after %v when more than half of the limit is in use\n", c.LabelSets, c.Max, c.Idle, c.IdleWhenMany)
 	_, _ = fmt.Fprintf(w, "label sets over the limit since startup: %d; their requests are counted in one series with the label value unknown\n\n", c.Refused)
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)

@@ -27,41 +27,43 @@ type Options struct {
 
 // Server serves the ports.
 type Server struct {
-	src     Sources
+	sources Sources
 	log     *slog.Logger
-	loggers *loggers
+	loggers *loggerLevels
 	// inclusion is what is asked for of statistics that are not always kept.
-	inclusion inclusion
+	optionalStats statsMatcher
 	// unhealthy is set by POST /healthcheck/fail.
 	unhealthy atomic.Bool
 	// probed is what the log has said last of a readiness probe, and startup how long it took to be ready; nil: it has not been yet.
-	probed  atomic.Value
-	startup atomic.Pointer[time.Duration]
+	lastProbeLog    atomic.Value
+	startupDuration atomic.Pointer[time.Duration]
 	// firstProbe runs at the kubelet's first successful probe.
 	firstProbe sync.Once
 
-	admin, status, health, prometheus port
+	admin, status, health, prometheus portServer
 }
 
 // port is one of the four.
-type port struct {
+type portServer struct {
 	name, address string
 	server        *http.Server
 	listener      net.Listener // nil: left out, or not bound yet
 }
 
-func (s *Server) ports() []*port { return []*port{&s.admin, &s.status, &s.health, &s.prometheus} }
+func (s *Server) ports() []*portServer {
+	return []*portServer{&s.admin, &s.status, &s.health, &s.prometheus}
+}
 
 // New makes a Server and registers its figures in the proxy's registry. Nothing is bound yet.
 func New(src Sources, o Options) *Server {
-	s := &Server{src: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggers(src.Level), inclusion: newInclusion(src.Included)}
-	s.admin = port{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
-	s.status = port{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
-	s.health = port{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
-	s.prometheus = port{name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log)}
+	s := &Server{sources: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggerLevels(src.LogLevel), optionalStats: newStatsMatcher(src.StatsInclusion)}
+	s.admin = portServer{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
+	s.status = portServer{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
+	s.health = portServer{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
+	s.prometheus = portServer{name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log)}
 	s.registerStats()
-	s.registerIncluded()
-	src.Registry().Agent.MustRegister(promfunc.NewTable("", s.agentMetrics()))
+	s.registerOptionalStats()
+	src.Registry().Agent.MustRegister(promfunc.NewCollector("", s.agentMetrics()))
 	return s
 }
 
@@ -141,7 +143,7 @@ func (s *Server) HealthAddr() net.Addr { return s.health.addr() }
 // PrometheusAddr returns where the Prometheus port is bound, nil if it is left out.
 func (s *Server) PrometheusAddr() net.Addr { return s.prometheus.addr() }
 
-func (p *port) addr() net.Addr {
+func (p *portServer) addr() net.Addr {
 	if p.listener == nil {
 		return nil
 	}

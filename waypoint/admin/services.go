@@ -13,17 +13,17 @@ import (
 )
 
 // service is an element of /services; its JSON names are an interface.
-type service struct {
+type serviceStatus struct {
 	Host string `json:"host"`
 	// Endpoints are all of the service's, Healthy those that get requests. An endpoint that serves several ports counts for each.
 	Endpoints int `json:"endpoints"`
 	Healthy   int `json:"healthy"`
 	// Refused is why nobody is served at one of its ports.
-	Refused []string `json:"refused,omitempty"`
+	ConfigErrors []string `json:"refused,omitempty"`
 	// What follows is there for one service only. Policies are those that a request to it has to pass, as namespace/name.
-	Policies []string          `json:"policies,omitempty"`
-	Routes   []string          `json:"routes,omitempty"`
-	Details  []serviceEndpoint `json:"details,omitempty"`
+	Policies        []string          `json:"policies,omitempty"`
+	Routes          []string          `json:"routes,omitempty"`
+	EndpointDetails []serviceEndpoint `json:"details,omitempty"`
 }
 
 type serviceEndpoint struct {
@@ -37,71 +37,71 @@ type serviceEndpoint struct {
 }
 
 // servicesPage answers /services: all of them, by host name, or one with its details. It goes through the whole Program.
-func (s *Server) servicesPage(w http.ResponseWriter, r *http.Request) {
-	only := r.URL.Query().Get("host")
-	all := map[string]*service{}
-	of := func(name string) *service { // nil: it is of no service that is asked for
+func (s *Server) serveServices(w http.ResponseWriter, r *http.Request) {
+	wantHost := r.URL.Query().Get("host")
+	all := map[string]*serviceStatus{}
+	of := func(name string) *serviceStatus { // nil: it is of no service that is asked for
 		host := name[strings.LastIndexByte(name, '|')+1:] // DIRECTION|PORT|SUBSET|HOST
-		if host == name || host == "" || only != "" && host != only {
+		if host == name || host == "" || wantHost != "" && host != wantHost {
 			return nil
 		}
 		if all[host] == nil {
-			all[host] = &service{Host: host}
+			all[host] = &serviceStatus{Host: host}
 		}
 		return all[host]
 	}
-	p := s.src.Program()
+	p := s.sources.CompiledConfig()
 	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
-		if v, c := of(name), s.src.Clusters().Get(name); v != nil && c != nil { // without c it came a moment ago
-			v.addEndpoints(c, only != "")
+		if v, c := of(name), s.sources.Clusters().Get(name); v != nil && c != nil { // without c it came a moment ago
+			v.addEndpoints(c, wantHost != "")
 		}
 	}
 	p.EachChain(func(c *compiled.Chain) {
 		if v := of(c.Name); v != nil {
-			v.addChain(c, only != "")
+			v.addChain(c, wantHost != "")
 		}
 	})
-	if only != "" && len(all) == 0 {
-		http.Error(w, "unknown service "+only, http.StatusNotFound)
+	if wantHost != "" && len(all) == 0 {
+		http.Error(w, "unknown service "+wantHost, http.StatusNotFound)
 		return
 	}
-	out := []*service{}
+	out := []*serviceStatus{}
 	for _, host := range slices.Sorted(maps.Keys(all)) {
 		v := all[host]
-		for _, list := range []*[]string{&v.Refused, &v.Policies, &v.Routes} {
+		for _, list := range []*[]string{&v.ConfigErrors, &v.Policies, &v.Routes} {
 			slices.Sort(*list)
 			*list = slices.Compact(*list)
 		}
 		out = append(out, v)
 	}
-	answerJSON(w, out)
+	writeJSONValue(w, out)
 }
 
-func (v *service) addEndpoints(c *cluster.Cluster, details bool) {
+func (v *serviceStatus) addEndpoints(c *cluster.Cluster, details bool) {
 	for _, h := range c.Hosts() {
 		health := healthFlags(h)
 		v.Endpoints++
-		if health == healthy {
+		if health == healthyFlag {
 			v.Healthy++
 		}
 		if details {
 			e := h.Endpoint()
-			v.Details = append(v.Details, serviceEndpoint{
-				Cluster: c.Name, Address: e.Display, Workload: workload(e.Workload), Health: health,
-				Active: positive(h.Active()), Requests: h.Stats.RequestsTotal.Load(), Errors: h.Stats.RequestsError.Load(),
+			v.EndpointDetails = append(v.EndpointDetails, serviceEndpoint{
+				Cluster: c.Name, Address: e.DisplayName, Workload: workloadName(e.Workload), Health: health,
+				Active: clampToUint64(h.Active()), Requests: h.Stats.RequestsTotal.Load(), Errors: h.Stats.RequestsError.Load(),
 			})
 		}
 	}
 }
 
-func (v *service) addChain(c *compiled.Chain, details bool) {
-	if c.Refused != nil {
-		v.Refused = append(v.Refused, c.Refused.Error())
+func (v *serviceStatus) addChain(c *compiled.Chain, details bool) {
+	if c.ConfigErr != nil {
+		v.ConfigErrors = append(v.ConfigErrors, c.ConfigErr.Error())
 	}
 	if !details {
 		return
 	}
-	for _, f := range c.Network {
+	for _, f := range c.NetworkFilters {
 		v.addPolicies(f)
 	}
 	if c.HTTP == nil || c.HTTP.Routes == nil { // with neither routes nor filters, it refuses
@@ -117,14 +117,14 @@ func (v *service) addChain(c *compiled.Chain, details bool) {
 	}
 }
 
-func (v *service) addPolicies(of any) {
-	if f, ok := of.(filter.Enforcer); ok {
+func (v *serviceStatus) addPolicies(of any) {
+	if f, ok := of.(filter.PolicyEnforcer); ok {
 		v.Policies = append(v.Policies, f.Policies()...)
 	}
 }
 
 // workload is the name in istio's metadata of an endpoint: WORKLOAD;NAMESPACE;SERVICE;REVISION;CLUSTER.
-func workload(s string) string {
+func workloadName(s string) string {
 	name, rest, _ := strings.Cut(s, ";")
 	namespace, _, _ := strings.Cut(rest, ";")
 	if name == "" || namespace == "" {

@@ -30,7 +30,7 @@ type Proxy interface {
 	Registry() *metrics.Registry
 
 	// Program is the configuration in force, and Report its census.
-	Program() *compiled.Program
+	CompiledConfig() *compiled.Config
 	Report() *config.Report
 	// Problems are what is wrong with the server itself, Failures what has failed and why. Tap shows requests as they end.
 	Problems() *problems.List
@@ -56,13 +56,13 @@ type Proxy interface {
 type Sources struct {
 	Proxy
 	// Settings are those that are set and not honoured; /census lists them.
-	Settings []bootstrap.Report
+	IgnoredSettings []bootstrap.SettingReport
 	// Version of the program (major.minor.patch) and the revision that it was built from.
 	Version, Revision string
 	// Included are patterns of Envoy's statistics that somebody wants beside those that Istio always keeps.
-	Included bootstrap.Inclusion
+	StatsInclusion bootstrap.StatsInclusion
 	// Quit ends the process without draining.
 	Quit func()
 	// Level is that of the process's logger, which POST /logging changes.
-	Level *slog.LevelVar
+	LogLevel *slog.LevelVar
 }

@@ -11,21 +11,21 @@ import (
 // state is the server's state in Envoy's words. LIVE means here what the readiness probe means.
 func (s *Server) state() adminv3.ServerInfo_State {
 	switch {
-	case s.src.Draining(), s.unhealthy.Load():
+	case s.sources.Draining(), s.unhealthy.Load():
 		return adminv3.ServerInfo_DRAINING
-	case s.ready() == nil:
+	case s.checkReady() == nil:
 		return adminv3.ServerInfo_LIVE
-	case s.src.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
+	case s.sources.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
 		return adminv3.ServerInfo_PRE_INITIALIZING
 	}
 	return adminv3.ServerInfo_INITIALIZING
 }
 
 // readyPage is the admin port's /ready: the state, with 200 only when it is LIVE.
-func (s *Server) readyPage(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) serveReady(w http.ResponseWriter, _ *http.Request) {
 	state, status := s.state(), http.StatusOK
 	if state != adminv3.ServerInfo_LIVE {
 		status = http.StatusServiceUnavailable
 	}
-	say(w, status, plainText, state.String()+"\n")
+	writeResponse(w, status, contentTypeText, state.String()+"\n")
 }

@@ -14,59 +14,59 @@ import (
 // registerStats registers the stats that probes, dashboards and people read, with Envoy's names. They are asked
 // for when shown.
 func (s *Server) registerStats() {
-	stats := s.src.Registry().Stats
+	stats := s.sources.Registry().Stats
 	xds := func(prefix, typeURL string) {
 		counter := func(name string, f func(xdsclient.TypeStats) uint64) {
-			stats.CounterFunc(func() uint64 { return f(s.src.XDS().Stats(typeURL)) }, prefix+name)
+			stats.CounterFunc(func() uint64 { return f(s.sources.XDS().Stats(typeURL)) }, prefix+name)
 		}
 		counter("update_success", func(t xdsclient.TypeStats) uint64 { return t.Accepted })
 		counter("update_rejected", func(t xdsclient.TypeStats) uint64 { return t.Rejected })
 		counter("update_attempt", func(t xdsclient.TypeStats) uint64 { return t.Attempts })
-		stats.GaugeFunc(func() uint64 { return positive(s.src.XDS().Stats(typeURL).LastUpdate.UnixMilli()) }, prefix+"update_time") // 0 before the first
+		stats.GaugeFunc(func() uint64 { return clampToUint64(s.sources.XDS().Stats(typeURL).LastUpdate.UnixMilli()) }, prefix+"update_time") // 0 before the first
 	}
 	xds("cluster_manager.cds.", xdsclient.TypeCluster)
 	xds("listener_manager.lds.", xdsclient.TypeListener)
 
 	gauge := func(name string, f func() uint64) { stats.GaugeFunc(f, name) }
-	gauge("cluster_manager.active_clusters", func() uint64 { return uint64(len(s.src.Clusters().All())) })
+	gauge("cluster_manager.active_clusters", func() uint64 { return uint64(len(s.sources.Clusters().All())) })
 	gauge("cluster_manager.warming_clusters", func() uint64 {
 		n := uint64(0)
-		for _, c := range s.src.Clusters().All() {
+		for _, c := range s.sources.Clusters().All() {
 			if !c.Config().Warm {
 				n++
 			}
 		}
 		return n
 	})
-	gauge("listener_manager.total_listeners_active", func() uint64 { return uint64(len(s.src.Program().Listeners)) })
+	gauge("listener_manager.total_listeners_active", func() uint64 { return uint64(len(s.sources.CompiledConfig().Listeners)) })
 	gauge("listener_manager.workers_started", func() uint64 {
-		_ = s.ready() // a state that nobody asked about yet
-		return truth(s.startup.Load() != nil)
+		_ = s.checkReady() // a state that nobody asked about yet
+		return boolToUint64(s.startupDuration.Load() != nil)
 	})
 
 	gauge("server.state", func() uint64 { return uint64(s.state()) }) //nolint:gosec // an enum from 0 up
-	gauge("server.live", func() uint64 { return truth(s.state() == adminv3.ServerInfo_LIVE) })
-	gauge("server.uptime", func() uint64 { return positive(int64(time.Since(s.src.Started()) / time.Second)) })
-	gauge("server.version", func() uint64 { return versionNumber(s.src.Revision) })
+	gauge("server.live", func() uint64 { return boolToUint64(s.state() == adminv3.ServerInfo_LIVE) })
+	gauge("server.uptime", func() uint64 { return clampToUint64(int64(time.Since(s.sources.Started()) / time.Second)) })
+	gauge("server.version", func() uint64 { return versionNumber(s.sources.Revision) })
 	gauge("server.memory_allocated", func() uint64 { return readMemory().GetAllocated() })
 	gauge("server.memory_heap_size", func() uint64 { return readMemory().GetHeapSize() })
 	gauge("server.memory_physical_size", func() uint64 { return readMemory().GetTotalPhysicalBytes() })
 	gauge("server.days_until_first_cert_expiring", s.daysToExpiry)
 
 	// The control plane dashboard counts proxies by their connection to istiod.
-	stats.GaugeFunc(func() uint64 { return truth(s.src.XDS().Status().Connected) }, "cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
+	stats.GaugeFunc(func() uint64 { return boolToUint64(s.sources.XDS().Status().Connected) }, "cluster.{cluster_name}.upstream_cx_active", "xds-grpc")
 	xdsCluster := func(name string, f func(xdsclient.Status) uint64) {
-		stats.CounterFunc(func() uint64 { return f(s.src.XDS().Status()) }, "cluster.{cluster_name}."+name, "xds-grpc")
+		stats.CounterFunc(func() uint64 { return f(s.sources.XDS().Status()) }, "cluster.{cluster_name}."+name, "xds-grpc")
 	}
 	xdsCluster("upstream_cx_total", func(st xdsclient.Status) uint64 { return st.Streams })
 	xdsCluster("upstream_cx_connect_fail", func(st xdsclient.Status) uint64 { return st.Failures })
 	xdsCluster("upstream_cx_rx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesReceived })
 	xdsCluster("upstream_cx_tx_bytes_total", func(st xdsclient.Status) uint64 { return st.BytesSent })
-	gauge("control_plane.connected_state", func() uint64 { return truth(s.src.XDS().Status().Connected) })
-	gauge("workload_discovery.total", func() uint64 { return positive(int64(s.src.Workloads())) })
+	gauge("control_plane.connected_state", func() uint64 { return boolToUint64(s.sources.XDS().Status().Connected) })
+	gauge("workload_discovery.total", func() uint64 { return clampToUint64(int64(s.sources.Workloads())) })
 }
 
-func truth(b bool) uint64 { return uint64(promfunc.Truth(b)) }
+func boolToUint64(b bool) uint64 { return uint64(promfunc.BoolValue(b)) }
 
 // versionNumber is Envoy's: the first six hexadecimal digits of the revision as a number; 0 if they are none.
 func versionNumber(revision string) uint64 {
@@ -77,7 +77,7 @@ func versionNumber(revision string) uint64 {
 // daysToExpiry is for the certificate that expires first, whether leaf or root.
 func (s *Server) daysToExpiry() uint64 {
 	first := time.Duration(-1)
-	for _, sec := range s.src.Secrets().Secrets() {
+	for _, sec := range s.sources.Secrets().Secrets() {
 		for _, c := range slices.Concat(sec.Chain, sec.Anchors) {
 			if left := max(time.Until(c.NotAfter), 0); first < 0 || left < first {
 				first = left

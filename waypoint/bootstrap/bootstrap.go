@@ -25,9 +25,9 @@ import (
 
 // Options are the inputs of [Load].
 type Options struct {
-	Args []string // after the program name, e.g. "proxy", "waypoint", "--domain", …
-	Env  []string // as os.Environ
-	Root string   // directory that stands for "/"; "" means "."
+	Args    []string // after the program name, e.g. "proxy", "waypoint", "--domain", …
+	Env     []string // as os.Environ
+	RootDir string   // directory that stands for "/"; "" means "."
 	// Version of this program, major.minor.patch, for the node's build version.
 	Version string
 	// Interfaces returns the addresses of the network interfaces; nil asks the operating system.
@@ -37,17 +37,17 @@ type Options struct {
 // Bootstrap is everything that is known at start. It is not changed after Load.
 type Bootstrap struct {
 	Flags       Flags
-	Root        string
+	RootDir     string
 	Node        *corev3.Node
 	Labels      map[string]string // of the pod, without pod-template-hash
 	Annotations map[string]string
 	IPs         []netip.Addr // first: the one in the node ID; never empty
 	ProxyConfig *meshv1.ProxyConfig
 
-	Discovery Discovery
+	Discovery DiscoveryConfig
 	Identity  identity.SourceConfig
 	// ExtraAnchors are the PEM roots of ProxyConfig.caCertificatesPem, for identity.Store.SetExtraAnchors.
-	ExtraAnchors []string
+	ExtraTrustAnchors []string
 	// FileDebounce (FILE_DEBOUNCE_DURATION, 100 ms) for identity.StoreOptions.Debounce.
 	FileDebounce time.Duration
 	// CompliancePolicy (COMPLIANCE_POLICY): "", "fips-140-2", "fips-140-3" or "pqc". istiod puts its
@@ -55,8 +55,8 @@ type Bootstrap struct {
 	CompliancePolicy string
 
 	Ports Ports
-	Drain Drain
-	Stats Stats
+	Drain DrainConfig
+	Stats StatsConfig
 	// Concurrency is the number of threads to use (GOMAXPROCS); 0: all. From --concurrency, ProxyConfig, or
 	// ISTIO_CPU_LIMIT, which keeps a pod with two CPUs on a large machine from being throttled.
 	Concurrency int
@@ -69,27 +69,27 @@ type Bootstrap struct {
 	// WasmMaxBytes (ISTIO_WASM_MAX_BINARY_SIZE_BYTES) limits the size of a module. 0 selects the default.
 	WasmMaxBytes int64
 	// QuietFailures (GOWAYPOINT_LOG_FAILURES=false, in the same places): see waypoint.Config.QuietFailures.
-	QuietFailures bool
+	DisableFailureLog bool
 	// Life is that of HBONE connections (GOWAYPOINT_MAX_CONNECTION_AGE, _MAX_CONNECTION_STREAMS and _CONNECTION_JITTER, from the
 	// same places): see waypoint.Config.Life.
-	Life compiled.ConnectionLife
+	ConnectionLifetime compiled.ConnectionLifetime
 	// MaxConnections is how many connections clients may have open; 0: any number. From ProxyConfig's
 	// connectionSettings.globalDownstreamConnectionLimit, else ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS, else the runtime value
 	// overload.global_downstream_max_connections. See waypoint.Config.MaxConnections.
 	MaxConnections int
 	// Gateways (GOWAYPOINT_TRUSTED_GATEWAYS, from the same places; separated by commas): see waypoint.Config.Gateways.
-	Gateways compiled.Identities
+	TrustedGateways compiled.IdentityPatterns
 	// AllowedNames (GOWAYPOINT_DYNAMIC_DNS_ALLOW, from the same places) and NodeIP (HOST_IP, not valid if it is not set) are for
 	// waypoint.Config.Reach.
-	AllowedNames []netip.Prefix
-	NodeIP       netip.Addr
+	DynamicDNSAllowedRanges []netip.Prefix
+	NodeIP                  netip.Addr
 
 	// Reports lists what is set and not honoured, sorted by field.
-	Reports []Report
+	Reports []SettingReport
 }
 
 // Discovery says how to reach istiod's xDS server.
-type Discovery struct {
+type DiscoveryConfig struct {
 	Address    string // host:port; ProxyConfig.discoveryAddress
 	ServerName string // in istiod's certificate: ISTIOD_SAN, else the host; localhost means istiod.istio-system.svc
 	Plaintext  bool   // controlPlaneAuthPolicy NONE
@@ -116,7 +116,7 @@ type Ports struct {
 }
 
 // Drain says how to end after SIGTERM.
-type Drain struct {
+type DrainConfig struct {
 	// Termination (ProxyConfig.terminationDrainDuration, 5 s) is how long to serve on, unless ExitOnZero.
 	Termination time.Duration
 	// ExitOnZero (EXIT_ON_ZERO_ACTIVE_CONNECTIONS) waits until no connection is left instead.
@@ -127,7 +127,7 @@ type Drain struct {
 }
 
 // istiodHost stands in when istiod is reached through localhost (a port-forward in development).
-const istiodHost = "istiod.istio-system.svc"
+const defaultIstiodHost = "istiod.istio-system.svc"
 
 // Load works out the bootstrap. Errors are settings without which the waypoint must not run.
 func Load(o Options) (*Bootstrap, error) {
@@ -135,10 +135,10 @@ func Load(o Options) (*Bootstrap, error) {
 	if err != nil {
 		return nil, err
 	}
-	rep := new(reports(flagReports))
-	env := newEnviron(o.Env, rep)
-	env.reportNotHonoured()
-	b := &Bootstrap{Flags: flags, Root: cmp.Or(o.Root, ".")}
+	rep := new(settingReports(flagReports))
+	env := newEnvReader(o.Env, rep)
+	env.reportUnsupported()
+	b := &Bootstrap{Flags: flags, RootDir: cmp.Or(o.RootDir, ".")}
 
 	if err := b.readPodInfo(env); err != nil {
 		return nil, err
@@ -155,35 +155,35 @@ func Load(o Options) (*Bootstrap, error) {
 	}
 	b.Ports = Ports{
 		Admin: int(b.ProxyConfig.GetProxyAdminPort()), Status: int(b.ProxyConfig.GetStatusPort()),
-		Health: env.port("ENVOY_STATUS_PORT", 15021), Prometheus: env.port("ENVOY_PROMETHEUS_PORT", 15090),
+		Health: env.getPort("ENVOY_STATUS_PORT", 15021), Prometheus: env.getPort("ENVOY_PROMETHEUS_PORT", 15090),
 	}
-	b.Drain = Drain{
+	b.Drain = DrainConfig{
 		Termination: b.ProxyConfig.GetTerminationDrainDuration().AsDuration(),
-		ExitOnZero:  env.boolean("EXIT_ON_ZERO_ACTIVE_CONNECTIONS", false),
-		Minimum:     env.duration("MINIMUM_DRAIN_DURATION", 5*time.Second),
+		ExitOnZero:  env.getBool("EXIT_ON_ZERO_ACTIVE_CONNECTIONS", false),
+		Minimum:     env.getDuration("MINIMUM_DRAIN_DURATION", 5*time.Second),
 	}
 	b.Concurrency = int(b.ProxyConfig.GetConcurrency().GetValue())
-	b.ExtraAnchors = b.ProxyConfig.GetCaCertificatesPem()
-	b.buildOwn(env)
-	b.MaxConnections = maxConnections(b.ProxyConfig, env)
-	b.FileDebounce = env.duration("FILE_DEBOUNCE_DURATION", 100*time.Millisecond)
-	if !env.boolean("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true) {
+	b.ExtraTrustAnchors = b.ProxyConfig.GetCaCertificatesPem()
+	b.readGowaypointEnv(env)
+	b.MaxConnections = readMaxConnections(b.ProxyConfig, env)
+	b.FileDebounce = env.getDuration("FILE_DEBOUNCE_DURATION", 100*time.Millisecond)
+	if !env.getBool("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true) {
 		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false", "URL fragments are always stripped, so that policies and the backend see the same path")
 	}
 	if err := b.buildIdentity(env); err != nil {
 		return nil, err
 	}
-	b.Stats = b.newStats(rep)
+	b.Stats = b.readStatsConfig(rep)
 	if b.Node, err = b.newNode(env, o.Version); err != nil {
 		return nil, err
 	}
 	b.Reports = *rep
-	slices.SortStableFunc(b.Reports, func(a, b Report) int { return strings.Compare(a.Field, b.Field) })
+	slices.SortStableFunc(b.Reports, func(a, b SettingReport) int { return strings.Compare(a.Setting, b.Setting) })
 	return b, nil
 }
 
-func (b *Bootstrap) readPodInfo(env environ) error {
-	labels, err := readPodInfo(b.Root, "labels")
+func (b *Bootstrap) readPodInfo(env envReader) error {
+	labels, err := readPodInfo(b.RootDir, "labels")
 	if err != nil {
 		return err
 	}
@@ -198,22 +198,22 @@ func (b *Bootstrap) readPodInfo(env environ) error {
 	}
 	delete(labels, "pod-template-hash") // changes with each rollout and means nothing to istiod
 	maps.Copy(b.Labels, labels)
-	if b.Annotations, err = readPodInfo(b.Root, "annotations"); err != nil {
+	if b.Annotations, err = readPodInfo(b.RootDir, "annotations"); err != nil {
 		return err
 	}
 	if _, ok := b.Annotations["sidecar.istio.io/bootstrapOverride"]; ok {
-		env.rep.add(true, "annotation sidecar.istio.io/bootstrapOverride", b.Annotations["sidecar.istio.io/bootstrapOverride"], "gowaypoint does not use an Envoy bootstrap configuration")
+		env.reports.add(true, "annotation sidecar.istio.io/bootstrapOverride", b.Annotations["sidecar.istio.io/bootstrapOverride"], "gowaypoint does not use an Envoy bootstrap configuration")
 	}
 	return nil
 }
 
 // buildProxyConfig merges the sources in the order that the package comment gives.
-func (b *Bootstrap) buildProxyConfig(env environ) error {
+func (b *Bootstrap) buildProxyConfig(env envReader) error {
 	pc := defaultProxyConfig()
 	b.ProxyConfig = pc
 	path := b.Flags.MeshConfigFile
 	if !filepath.IsAbs(path) {
-		path = filepath.Join(b.Root, path)
+		path = filepath.Join(b.RootDir, path)
 	}
 	mesh, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -230,7 +230,7 @@ func (b *Bootstrap) buildProxyConfig(env environ) error {
 		if strings.TrimSpace(src.text) == "" {
 			continue
 		}
-		if err := mergeProxyConfig(pc, src.name, []byte(src.text), env.rep); err != nil {
+		if err := mergeProxyConfig(pc, src.name, []byte(src.text), env.reports); err != nil {
 			return err
 		}
 	}
@@ -247,7 +247,7 @@ func (b *Bootstrap) buildProxyConfig(env environ) error {
 	if c, ok := pc.GetClusterName().(*meshv1.ProxyConfig_ServiceCluster); ok && (c.ServiceCluster == "" || c.ServiceCluster == defaultServiceCluster) {
 		pc.ClusterName = &meshv1.ProxyConfig_ServiceCluster{ServiceCluster: b.Flags.ServiceCluster}
 	}
-	switch limit := env.integer("ISTIO_CPU_LIMIT", 0); {
+	switch limit := env.getInt("ISTIO_CPU_LIMIT", 0); {
 	case b.Flags.Concurrency > 0:
 		pc.Concurrency = wrapperspb.Int32(int32(min(b.Flags.Concurrency, 1<<16))) //nolint:gosec // bounded
 	case pc.GetConcurrency().GetValue() == 0 && limit > 0:

@@ -22,13 +22,13 @@ import (
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
 
 // section is one `-- name --` part of a fixture.
-type section struct{ name, text string }
+type fixtureSection struct{ name, text string }
 
-func parseFixture(text string) (out []section) {
-	out = append(out, section{})
+func parseFixture(text string) (out []fixtureSection) {
+	out = append(out, fixtureSection{})
 	for line := range strings.Lines(text) {
 		if name, ok := strings.CutPrefix(strings.TrimSpace(line), "-- "); ok && strings.HasSuffix(name, " --") {
-			out = append(out, section{name: strings.TrimSuffix(name, " --")})
+			out = append(out, fixtureSection{name: strings.TrimSuffix(name, " --")})
 			continue
 		}
 		out[len(out)-1].text += line
@@ -49,7 +49,7 @@ func TestFixtures(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			o := Options{Root: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) {
+			o := Options{RootDir: t.TempDir(), Version: "0.1.0", Interfaces: func() ([]net.Addr, error) {
 				return []net.Addr{
 					&net.IPNet{IP: net.IPv4(127, 0, 0, 1)}, &net.IPNet{IP: net.ParseIP("10.244.1.7")},
 					&net.IPNet{IP: net.ParseIP("fe80::1")}, &net.IPNet{IP: net.ParseIP("fd00::7")},
@@ -70,7 +70,7 @@ func TestFixtures(t *testing.T) {
 						o.Env = append(o.Env, strings.TrimSuffix(line, "\n"))
 					}
 				default:
-					path := filepath.Join(o.Root, s.name)
+					path := filepath.Join(o.RootDir, s.name)
 					if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 						t.Fatal(err)
 					}
@@ -83,7 +83,7 @@ func TestFixtures(t *testing.T) {
 				}
 				input.WriteString(s.text)
 			}
-			got := input.String() + strings.ReplaceAll(render(t, o), o.Root, "ROOT")
+			got := input.String() + strings.ReplaceAll(renderBootstrap(t, o), o.RootDir, "ROOT")
 			if *update {
 				if err := os.WriteFile(file, []byte(got), 0o600); err != nil {
 					t.Fatal(err)
@@ -95,7 +95,7 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-func render(t *testing.T, o Options) string {
+func renderBootstrap(t *testing.T, o Options) string {
 	b, err := Load(o)
 	if err != nil {
 		return "-- error --\n" + strings.ReplaceAll(err.Error(), "\u00a0", " ") + "\n" // protobuf's errors vary their spaces on purpose
@@ -106,7 +106,7 @@ func render(t *testing.T, o Options) string {
 	}
 	var out strings.Builder
 	var pretty bytes.Buffer
-	if err := json.Indent(&pretty, canonical(t, js), "", "  "); err != nil {
+	if err := json.Indent(&pretty, canonicalJSON(t, js), "", "  "); err != nil {
 		t.Fatal(err)
 	}
 	fmt.Fprintf(&out, "-- node --\n%s\n-- settings --\n", pretty.String())
@@ -116,18 +116,18 @@ func render(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "token %s\n", b.Discovery.TokenFile)
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n", id.CSR.Address, id.CSR.ServerName,
 		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL, id.CSR.GraceRatio, id.CSR.GraceJitter, id.FileMounted, id.OutputDir)
-	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain, b.Concurrency, b.CompliancePolicy, len(b.ExtraAnchors))
+	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain, b.Concurrency, b.CompliancePolicy, len(b.ExtraTrustAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
 	fmt.Fprintf(&out, "log %q components %q agent %q json=%v\n", b.Flags.ProxyLogLevel, b.Flags.ProxyComponentLogLevel, b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
 	out.WriteString("-- reports --\n")
 	for _, r := range b.Reports {
-		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Loud], r.Field, r.Value, r.Why)
+		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Warn], r.Setting, r.Value, r.Reason)
 	}
 	return out.String()
 }
 
 // canonical orders members and drops protojson's random spacing.
-func canonical(t *testing.T, js []byte) []byte {
+func canonicalJSON(t *testing.T, js []byte) []byte {
 	var v any
 	if err := json.Unmarshal(js, &v); err != nil {
 		t.Fatal(err)
@@ -140,17 +140,17 @@ func canonical(t *testing.T, js []byte) []byte {
 }
 
 // A ProxyConfig field that a new version of the API adds must be decided here before it is shipped.
-func TestEveryProxyConfigFieldHasAFate(t *testing.T) {
+func TestEveryProxyConfigFieldIsClassified(t *testing.T) {
 	fields := (&meshv1.ProxyConfig{}).ProtoReflect().Descriptor().Fields()
 	known := map[string]bool{}
 	for i := range fields.Len() {
 		name := string(fields.Get(i).Name())
 		known[name] = true
-		if _, ok := proxyConfigFate[name]; !ok {
-			t.Errorf("ProxyConfig.%s is not in proxyConfigFate", name)
+		if _, ok := proxyConfigSupport[name]; !ok {
+			t.Errorf("ProxyConfig.%s is not in proxyConfigSupport", name)
 		}
 	}
-	for name := range proxyConfigFate {
+	for name := range proxyConfigSupport {
 		if !known[name] {
 			t.Errorf("%s is no field of ProxyConfig", name)
 		}
@@ -189,15 +189,15 @@ func TestParseFlags(t *testing.T) {
 }
 
 // Settings of ours come from the environment or from ProxyConfig, and one that makes no sense is reported.
-func TestOwnSettings(t *testing.T) {
-	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLife {
-		return compiled.ConnectionLife{Duration: age, Requests: streams, Jitter: jitter}
+func TestGowaypointSettings(t *testing.T) {
+	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLifetime {
+		return compiled.ConnectionLifetime{Duration: age, MaxRequests: streams, Jitter: jitter}
 	}
 	for _, c := range []struct {
 		env      string
 		reasons  bool
 		quiet    bool
-		life     compiled.ConnectionLife
+		life     compiled.ConnectionLifetime
 		allowed  string
 		reported bool
 	}{
@@ -213,11 +213,11 @@ func TestOwnSettings(t *testing.T) {
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=127.0.0.1, fe80::/10", life: life(0, 0, 20), allowed: "[127.0.0.1/32 fe80::/10]"},
 		{env: "GOWAYPOINT_DYNAMIC_DNS_ALLOW=localhost", life: life(0, 0, 20), reported: true},
 	} {
-		b := withEnv(t, c.env)
-		if b.LogReasons != c.reasons || b.QuietFailures != c.quiet || b.Life != c.life || fmt.Sprint(b.AllowedNames) != cmp.Or(c.allowed, "[]") {
-			t.Errorf("%s: %v %+v %v", c.env, b.LogReasons, b.Life, b.AllowedNames)
+		b := loadWithEnv(t, c.env)
+		if b.LogReasons != c.reasons || b.DisableFailureLog != c.quiet || b.ConnectionLifetime != c.life || fmt.Sprint(b.DynamicDNSAllowedRanges) != cmp.Or(c.allowed, "[]") {
+			t.Errorf("%s: %v %+v %v", c.env, b.LogReasons, b.ConnectionLifetime, b.DynamicDNSAllowedRanges)
 		}
-		if reported := slices.ContainsFunc(b.Reports, func(r Report) bool { return strings.Contains(r.Field, ownPrefix) }); reported != c.reported {
+		if reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool { return strings.Contains(r.Setting, gowaypointEnvPrefix) }); reported != c.reported {
 			t.Errorf("%s: reports %v", c.env, b.Reports)
 		}
 	}
@@ -243,9 +243,9 @@ func TestMaxConnections(t *testing.T) {
 		{"ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS=many", 0, true},
 		{`PROXY_CONFIG={"runtimeValues":{"overload.global_downstream_max_connections":"9","other":"x"}}`, 9, true},
 	} {
-		b := withEnv(t, c.env)
-		reported := slices.ContainsFunc(b.Reports, func(r Report) bool {
-			return strings.Contains(r.Field, "MAX_CONNECTIONS") || strings.Contains(r.Field, "runtimeValues")
+		b := loadWithEnv(t, c.env)
+		reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool {
+			return strings.Contains(r.Setting, "MAX_CONNECTIONS") || strings.Contains(r.Setting, "runtimeValues")
 		})
 		if b.MaxConnections != c.want || reported != c.reported {
 			t.Errorf("%s: %d, reports %v", c.env, b.MaxConnections, b.Reports)
@@ -254,9 +254,9 @@ func TestMaxConnections(t *testing.T) {
 }
 
 // withEnv loads the settings of a plain waypoint with one more environment variable.
-func withEnv(t *testing.T, env string) *Bootstrap {
+func loadWithEnv(t *testing.T, env string) *Bootstrap {
 	t.Helper()
-	b, err := Load(Options{Root: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"}, Version: "1.0.0", Interfaces: func() ([]net.Addr, error) {
+	b, err := Load(Options{RootDir: t.TempDir(), Args: []string{"proxy", "waypoint", "--domain", "shop.svc.cluster.local"}, Version: "1.0.0", Interfaces: func() ([]net.Addr, error) {
 		return []net.Addr{&net.IPNet{IP: net.IPv4(10, 0, 0, 1), Mask: net.CIDRMask(8, 32)}}, nil
 	}, Env: []string{env, "POD_NAME=w-1", "POD_NAMESPACE=shop", "SERVICE_ACCOUNT=w", "INSTANCE_IP=10.0.0.1", "WAYPOINT_ALLOW_NO_GATEWAY_NAME=true"}})
 	if err != nil {
@@ -272,20 +272,20 @@ func TestTrustedGateways(t *testing.T) {
 		"GOWAYPOINT_TRUSTED_GATEWAYS=none": {"none"},
 		`PROXY_CONFIG={"proxyMetadata":{"GOWAYPOINT_TRUSTED_GATEWAYS":"spiffe://a/ns/b/sa/c, a/ns/d/*"}}`: {"a/ns/b/sa/c", "a/ns/d/*"},
 	} {
-		if b := withEnv(t, env); !slices.Equal(b.Gateways, want) {
-			t.Errorf("%s: %q, want %q", env, b.Gateways, want)
+		if b := loadWithEnv(t, env); !slices.Equal(b.TrustedGateways, want) {
+			t.Errorf("%s: %q, want %q", env, b.TrustedGateways, want)
 		}
 	}
 }
 
 // An invalid range is reported, and does not unblock the others.
 func TestWasmFetchSettings(t *testing.T) {
-	b := withEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
-	reported := slices.ContainsFunc(b.Reports, func(r Report) bool { return strings.Contains(r.Field, "BLOCKED_CIDRS") })
+	b := loadWithEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
+	reported := slices.ContainsFunc(b.Reports, func(r SettingReport) bool { return strings.Contains(r.Setting, "BLOCKED_CIDRS") })
 	if got := fmt.Sprint(b.WasmBlockedRanges); got != "[10.0.0.0/8 fd00::/8]" || !reported {
 		t.Errorf("got ranges %s and reports %v", got, b.Reports)
 	}
-	if got := withEnv(t, "ISTIO_WASM_MAX_BINARY_SIZE_BYTES=1000").WasmMaxBytes; got != 1000 {
+	if got := loadWithEnv(t, "ISTIO_WASM_MAX_BINARY_SIZE_BYTES=1000").WasmMaxBytes; got != 1000 {
 		t.Errorf("got size limit %d, want 1000", got)
 	}
 }

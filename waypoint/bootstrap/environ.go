@@ -10,13 +10,13 @@ import (
 
 // environ reads typed settings. A value that does not parse is reported and the default taken, as Istio's
 // env package does.
-type environ struct {
-	vars map[string]string
-	rep  *reports
+type envReader struct {
+	vars    map[string]string
+	reports *settingReports
 }
 
-func newEnviron(list []string, rep *reports) environ {
-	e := environ{vars: map[string]string{}, rep: rep}
+func newEnvReader(list []string, rep *settingReports) envReader {
+	e := envReader{vars: map[string]string{}, reports: rep}
 	for _, kv := range list {
 		if k, v, ok := strings.Cut(kv, "="); ok {
 			e.vars[k] = v
@@ -25,34 +25,34 @@ func newEnviron(list []string, rep *reports) environ {
 	return e
 }
 
-func (e environ) text(name, def string) string { return cmp.Or(e.vars[name], def) }
+func (e envReader) getString(name, def string) string { return cmp.Or(e.vars[name], def) }
 
-func envValue[T any](e environ, name string, def T, parse func(string) (T, error)) T {
+func parseEnv[T any](e envReader, name string, def T, parse func(string) (T, error)) T {
 	text := e.vars[name]
 	if text == "" {
 		return def
 	}
 	v, err := parse(text)
 	if err != nil {
-		e.rep.add(true, "env "+name, text, fmt.Sprintf("invalid value (%v); using the default %v", err, def))
+		e.reports.add(true, "env "+name, text, fmt.Sprintf("invalid value (%v); using the default %v", err, def))
 		return def
 	}
 	return v
 }
 
-func (e environ) boolean(name string, def bool) bool {
-	return envValue(e, name, def, strconv.ParseBool)
+func (e envReader) getBool(name string, def bool) bool {
+	return parseEnv(e, name, def, strconv.ParseBool)
 }
-func (e environ) integer(name string, def int) int { return envValue(e, name, def, strconv.Atoi) }
-func (e environ) number(name string, def float64) float64 {
-	return envValue(e, name, def, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
+func (e envReader) getInt(name string, def int) int { return parseEnv(e, name, def, strconv.Atoi) }
+func (e envReader) getFloat(name string, def float64) float64 {
+	return parseEnv(e, name, def, func(s string) (float64, error) { return strconv.ParseFloat(s, 64) })
 }
-func (e environ) duration(name string, def time.Duration) time.Duration {
-	return envValue(e, name, def, time.ParseDuration)
+func (e envReader) getDuration(name string, def time.Duration) time.Duration {
+	return parseEnv(e, name, def, time.ParseDuration)
 }
 
-func (e environ) port(name string, def int) int {
-	return envValue(e, name, def, func(s string) (int, error) {
+func (e envReader) getPort(name string, def int) int {
+	return parseEnv(e, name, def, func(s string) (int, error) {
 		n, err := strconv.Atoi(s)
 		if err == nil && (n < 0 || n > 65535) {
 			err = fmt.Errorf("port must not exceed 65535")
@@ -62,7 +62,7 @@ func (e environ) port(name string, def int) int {
 }
 
 // prefixed returns the variables whose name begins with prefix, without it.
-func (e environ) prefixed(prefix string) map[string]string {
+func (e envReader) withPrefix(prefix string) map[string]string {
 	out := map[string]string{}
 	for k, v := range e.vars {
 		if name, ok := strings.CutPrefix(k, prefix); ok && name != "" {
@@ -74,10 +74,10 @@ func (e environ) prefixed(prefix string) map[string]string {
 
 // notHonoured lists variables that Istio's agent reads and this program does not, with the values that
 // change nothing ("" alone if any set value matters).
-var notHonoured = map[string]struct {
+var unsupportedEnvVars = map[string]struct {
 	harmless string
-	loud     bool
-	why      string
+	warn     bool
+	reason   string
 }{
 	"PROV_CERT":                               {"", true, "gowaypoint only authenticates to istiod with the service account token"},
 	"XDS_AUTH_PROVIDER":                       {"", true, "gowaypoint only authenticates to istiod with the service account token"},
@@ -108,10 +108,10 @@ var notHonoured = map[string]struct {
 	"PEER_METADATA_DISCOVERY":                 {"true", false, "always enabled for a waypoint"},
 }
 
-func (e environ) reportNotHonoured() {
-	for name, n := range notHonoured {
+func (e envReader) reportUnsupported() {
+	for name, n := range unsupportedEnvVars {
 		if v := e.vars[name]; v != "" && v != n.harmless {
-			e.rep.add(n.loud, "env "+name, v, n.why)
+			e.reports.add(n.warn, "env "+name, v, n.reason)
 		}
 	}
 }

@@ -22,9 +22,9 @@ type Flags struct {
 
 // ParseFlags reads the arguments after the program name, with or without the leading `proxy`. Flags that
 // are not known are reported and skipped, as pilot-agent skips them: charts pass what newer versions need.
-func ParseFlags(args []string) (Flags, []Report, error) {
+func ParseFlags(args []string) (Flags, []SettingReport, error) {
 	f := Flags{MeshConfigFile: "./etc/istio/config/mesh", ServiceCluster: defaultServiceCluster, ProxyLogLevel: "warning"}
-	var rep reports
+	var rep settingReports
 	texts := map[string]*string{
 		"domain": &f.Domain, "meshConfig": &f.MeshConfigFile, "serviceCluster": &f.ServiceCluster,
 		"proxyLogLevel": &f.ProxyLogLevel, "proxyComponentLogLevel": &f.ProxyComponentLogLevel,

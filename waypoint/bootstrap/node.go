@@ -25,16 +25,16 @@ const IstioVersion = "1.32.0"
 
 // Labels that decide what istiod sends.
 const (
-	gatewayNameLabel = "gateway.networking.k8s.io/gateway-name"
-	managedLabel     = "gateway.istio.io/managed"
-	managedWaypoint  = "istio.io-mesh-controller"
-	managedEastWest  = "istio.io-eastwest-controller"
-	localityLabel    = "topology.istio.io/locality"
-	oldLocalityLabel = "istio-locality"
+	gatewayNameLabel            = "gateway.networking.k8s.io/gateway-name"
+	managedLabel                = "gateway.istio.io/managed"
+	managedByMeshController     = "istio.io-mesh-controller"
+	managedByEastWestController = "istio.io-eastwest-controller"
+	localityLabel               = "topology.istio.io/locality"
+	legacyLocalityLabel         = "istio-locality"
 )
 
 // AllowNoGatewayName is the environment variable that turns [ErrNoGatewayName] into a report.
-const AllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
+const EnvAllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 
 // ErrNoGatewayName is returned when the pod's labels lack the Gateway's name. istiod attaches policies
 // that have targetRefs by that label alone; without it, it drops them all without a word and the waypoint
@@ -42,29 +42,29 @@ const AllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 // find it in our node: the pod's labels and ISTIO_METAJSON_LABELS. A waypoint that is really meant to run
 // without (selector policies only) sets WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
 var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
-	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " + AllowNoGatewayName + "=true to start anyway")
+	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " + EnvAllowNoGatewayName + "=true to start anyway")
 
 // checkLabels enforces ErrNoGatewayName and reports the labels that change what istiod generates.
-func checkLabels(labels map[string]string, env environ) error {
+func checkLabels(labels map[string]string, env envReader) error {
 	if labels[gatewayNameLabel] == "" {
-		if !env.boolean(AllowNoGatewayName, false) {
+		if !env.getBool(EnvAllowNoGatewayName, false) {
 			return ErrNoGatewayName
 		}
-		env.rep.add(true, "label "+gatewayNameLabel, "", "is missing: policies with targetRefs are NOT enforced")
+		env.reports.add(true, "label "+gatewayNameLabel, "", "is missing: policies with targetRefs are NOT enforced")
 	}
 	switch v := labels[managedLabel]; v {
-	case managedWaypoint:
-	case managedEastWest:
-		env.rep.add(true, "label "+managedLabel, v, "east-west gateways are not supported; inner CONNECT requests are rejected")
+	case managedByMeshController:
+	case managedByEastWestController:
+		env.reports.add(true, "label "+managedLabel, v, "east-west gateways are not supported; inner CONNECT requests are rejected")
 	default:
-		env.rep.add(false, "label "+managedLabel, v, "istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+managedWaypoint)
+		env.reports.add(false, "label "+managedLabel, v, "istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+managedByMeshController)
 	}
 	return nil
 }
 
 // newNode builds the xDS node: ID `waypoint~<ip>~<pod>.<namespace>~<domain>` and the metadata by which
 // istiod recognises the waypoint (pkg/bootstrap/config.go in Istio).
-func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
+func (b *Bootstrap) newNode(env envReader, version string) (*corev3.Node, error) {
 	name, namespace := env.vars["POD_NAME"], env.vars["POD_NAMESPACE"]
 	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": b.Flags.Domain} {
 		if v == "" || strings.Contains(v, "~") {
@@ -77,16 +77,16 @@ func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 			meta[name] = v
 		}
 	}
-	for k, v := range env.prefixed("ISTIO_META_") {
+	for k, v := range env.withPrefix("ISTIO_META_") {
 		meta[k] = v
 	}
 	// Each ISTIO_METAJSON_* holds an object whose members join the metadata; its own name is ignored.
 	// LABELS is special: Istio adds its members to the metadata as well, where a label could pose as a key.
-	for _, k := range slices.Sorted(maps.Keys(env.prefixed("ISTIO_METAJSON_"))) {
+	for _, k := range slices.Sorted(maps.Keys(env.withPrefix("ISTIO_METAJSON_"))) {
 		text := env.vars["ISTIO_METAJSON_"+k]
 		var members map[string]any
 		if err := json.Unmarshal([]byte(text), &members); err != nil {
-			env.rep.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is ignored")
+			env.reports.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is ignored")
 			continue
 		}
 		if k == "LABELS" {
@@ -101,7 +101,7 @@ func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 		}
 	}
 	if _, ok := meta["ISTIO_VERSION"]; !ok {
-		set("ISTIO_VERSION", env.text("ISTIO_VERSION", IstioVersion))
+		set("ISTIO_VERSION", env.getString("ISTIO_VERSION", IstioVersion))
 	}
 	set("NAME", name)
 	set("NAMESPACE", namespace)
@@ -141,16 +141,16 @@ func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 	text := func(key string) string { s, _ := meta[key].(string); return s }
 	return &corev3.Node{
 		Id:                   "waypoint~" + ips[0] + "~" + name + "." + namespace + "~" + b.Flags.Domain,
-		Cluster:              serviceCluster(b.ProxyConfig, b.Labels, text("WORKLOAD_NAME"), namespace),
+		Cluster:              nodeClusterName(b.ProxyConfig, b.Labels, text("WORKLOAD_NAME"), namespace),
 		Metadata:             st,
-		Locality:             locality(b.Labels),
+		Locality:             localityFromLabels(b.Labels),
 		UserAgentName:        "gowaypoint",
-		UserAgentVersionType: buildVersion(version),
+		UserAgentVersionType: parseBuildVersion(version),
 	}, nil
 }
 
 // serviceCluster follows Istio's rules for node.cluster, which istiod uses as OpenTelemetry's service.name.
-func serviceCluster(pc *meshv1.ProxyConfig, labels map[string]string, workload, namespace string) string {
+func nodeClusterName(pc *meshv1.ProxyConfig, labels map[string]string, workload, namespace string) string {
 	name := ""
 	switch c := pc.GetClusterName().(type) {
 	case *meshv1.ProxyConfig_ServiceCluster:
@@ -172,8 +172,8 @@ func serviceCluster(pc *meshv1.ProxyConfig, labels map[string]string, workload, 
 
 // locality reads the label topology.istio.io/locality (or istio-locality), whose parts are separated by
 // "/" or, because labels may not hold that, by ".". istiod prefers the Kubernetes node's labels.
-func locality(labels map[string]string) *corev3.Locality {
-	text := cmp.Or(labels[localityLabel], labels[oldLocalityLabel])
+func localityFromLabels(labels map[string]string) *corev3.Locality {
+	text := cmp.Or(labels[localityLabel], labels[legacyLocalityLabel])
 	if text == "" {
 		return nil
 	}
@@ -185,7 +185,7 @@ func locality(labels map[string]string) *corev3.Locality {
 }
 
 // buildVersion is what istioctl version shows as the proxy's; nil when version is not major.minor.patch.
-func buildVersion(version string) *corev3.Node_UserAgentBuildVersion {
+func parseBuildVersion(version string) *corev3.Node_UserAgentBuildVersion {
 	var major, minor, patch uint32
 	if n, err := fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch); err != nil || n != 3 {
 		return nil

@@ -40,7 +40,7 @@ func defaultProxyConfig() *meshv1.ProxyConfig {
 // mergeProxyConfig applies a YAML or JSON ProxyConfig to dst. Fields that are present replace whole, lists
 // and messages included; proxyMetadata and proxyHeaders are merged one level deeper, as Istio does.
 // Unknown fields are reported under source: a newer control plane may know more.
-func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *reports) error {
+func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *settingReports) error {
 	js, err := yaml.YAMLToJSON(text)
 	if err != nil {
 		return fmt.Errorf("%s: %w", source, err)
@@ -53,11 +53,11 @@ func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(js, overlay); err != nil {
 		return fmt.Errorf("%s: %w", source, err)
 	}
-	reportUnknown(js, overlay.ProtoReflect().Descriptor(), source, "ProxyConfig", rep)
+	reportUnknownFields(js, overlay.ProtoReflect().Descriptor(), source, "ProxyConfig", rep)
 	metadata, headers := dst.GetProxyMetadata(), dst.GetProxyHeaders()
 	to, from := dst.ProtoReflect(), overlay.ProtoReflect()
 	for _, name := range slices.Sorted(maps.Keys(present)) {
-		fd := fieldByJSON(to.Descriptor(), name)
+		fd := fieldByJSONName(to.Descriptor(), name)
 		if fd == nil || string(present[name]) == "null" {
 			continue
 		}
@@ -91,7 +91,7 @@ func meshDefaultConfig(text []byte) ([]byte, error) {
 	return mesh.DefaultConfig, nil
 }
 
-func fieldByJSON(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+func fieldByJSONName(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if fd := d.Fields().ByJSONName(name); fd != nil {
 		return fd
 	}
@@ -99,13 +99,13 @@ func fieldByJSON(d protoreflect.MessageDescriptor, name string) protoreflect.Fie
 }
 
 // reportUnknown reports members of a JSON object that its message does not have.
-func reportUnknown(js []byte, d protoreflect.MessageDescriptor, source, path string, rep *reports) {
+func reportUnknownFields(js []byte, d protoreflect.MessageDescriptor, source, path string, rep *settingReports) {
 	var members map[string]json.RawMessage
 	if json.Unmarshal(js, &members) != nil { // a well-known type in scalar form
 		return
 	}
 	for _, name := range slices.Sorted(maps.Keys(members)) {
-		fd := fieldByJSON(d, name)
+		fd := fieldByJSONName(d, name)
 		switch {
 		case fd == nil:
 			rep.add(true, path+"."+name, string(members[name]), "unknown field ("+source+")")
@@ -114,20 +114,20 @@ func reportUnknown(js []byte, d protoreflect.MessageDescriptor, source, path str
 			var items []json.RawMessage
 			if json.Unmarshal(members[name], &items) == nil {
 				for i, item := range items {
-					reportUnknown(item, fd.Message(), source, fmt.Sprintf("%s.%s[%d]", path, name, i), rep)
+					reportUnknownFields(item, fd.Message(), source, fmt.Sprintf("%s.%s[%d]", path, name, i), rep)
 				}
 			}
 		default:
-			reportUnknown(members[name], fd.Message(), source, path+"."+name, rep)
+			reportUnknownFields(members[name], fd.Message(), source, path+"."+name, rep)
 		}
 	}
 }
 
 // proxyConfigFate says what becomes of each ProxyConfig field: "" honoured here or by what istiod makes of
 // it; otherwise why it has no effect. A test demands an entry for every field of the message.
-var proxyConfigFate = map[string]struct {
-	why  string
-	loud bool
+var proxyConfigSupport = map[string]struct {
+	reason string
+	warn   bool
 }{
 	"service_cluster":                     {},
 	"tracing_service_name":                {},
@@ -144,30 +144,30 @@ var proxyConfigFate = map[string]struct {
 	"proxy_headers":                       {}, // istiod puts it into the HCM
 	"image":                               {}, // used by istiod when it makes the pod
 	"mesh_id":                             {}, // reaches istiod in PROXY_CONFIG
-	"config_path":                         {why: "gowaypoint does not run Envoy"},
-	"binary_path":                         {why: "gowaypoint does not run Envoy"},
-	"stat_name_length":                    {why: "stat names are never truncated"},
-	"discovery_refresh_delay":             {why: "istiod pushes configuration, so gowaypoint does not poll"},
-	"availability_zone":                   {why: "istiod derives the locality from the node's labels"},
-	"interception_mode":                   {why: "does not apply to a waypoint"},
-	"hold_application_until_proxy_starts": {why: "does not apply to a waypoint"},
-	"readiness_probe":                     {why: "does not apply to a waypoint"},
-	"sds":                                 {why: "no longer used by Istio"},
-	"gateway_topology":                    {why: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly"},
-	"tracing":                             {why: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it as an extensionProvider and enable it with a Telemetry resource", loud: true},
+	"config_path":                         {reason: "gowaypoint does not run Envoy"},
+	"binary_path":                         {reason: "gowaypoint does not run Envoy"},
+	"stat_name_length":                    {reason: "stat names are never truncated"},
+	"discovery_refresh_delay":             {reason: "istiod pushes configuration, so gowaypoint does not poll"},
+	"availability_zone":                   {reason: "istiod derives the locality from the node's labels"},
+	"interception_mode":                   {reason: "does not apply to a waypoint"},
+	"hold_application_until_proxy_starts": {reason: "does not apply to a waypoint"},
+	"readiness_probe":                     {reason: "does not apply to a waypoint"},
+	"sds":                                 {reason: "no longer used by Istio"},
+	"gateway_topology":                    {reason: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly"},
+	"tracing":                             {reason: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it as an extensionProvider and enable it with a Telemetry resource", warn: true},
 	"drain_duration":                      {},
-	"zipkin_address":                      {why: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource", loud: true},
-	"statsd_udp_address":                  {why: "not supported; metrics are only exposed for Prometheus", loud: true},
-	"envoy_metrics_service_address":       {why: "not supported; metrics are only exposed for Prometheus", loud: true},
-	"envoy_metrics_service":               {why: "not supported; metrics are only exposed for Prometheus", loud: true},
-	"envoy_access_log_service":            {why: "not supported; declare the log service as an extensionProvider and enable it with a Telemetry resource", loud: true},
-	"custom_config_file":                  {why: "gowaypoint does not use an Envoy bootstrap configuration", loud: true},
-	"proxy_bootstrap_template_path":       {why: "gowaypoint does not use an Envoy bootstrap configuration", loud: true},
-	"runtime_values":                      {why: "Envoy runtime values are not supported", loud: true},
-	"private_key_provider":                {why: "private key providers are not supported; keys are generated in the process without acceleration", loud: true},
-	"file_flush_interval":                 {why: "access log lines are written immediately"},
-	"file_flush_min_size_kb":              {why: "access log lines are written immediately"},
-	"stats_compression":                   {why: "compression depends on the scraper's Accept-Encoding header"},
+	"zipkin_address":                      {reason: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource", warn: true},
+	"statsd_udp_address":                  {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
+	"envoy_metrics_service_address":       {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
+	"envoy_metrics_service":               {reason: "not supported; metrics are only exposed for Prometheus", warn: true},
+	"envoy_access_log_service":            {reason: "not supported; declare the log service as an extensionProvider and enable it with a Telemetry resource", warn: true},
+	"custom_config_file":                  {reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true},
+	"proxy_bootstrap_template_path":       {reason: "gowaypoint does not use an Envoy bootstrap configuration", warn: true},
+	"runtime_values":                      {reason: "Envoy runtime values are not supported", warn: true},
+	"private_key_provider":                {reason: "private key providers are not supported; keys are generated in the process without acceleration", warn: true},
+	"file_flush_interval":                 {reason: "access log lines are written immediately"},
+	"file_flush_min_size_kb":              {reason: "access log lines are written immediately"},
+	"stats_compression":                   {reason: "compression depends on the scraper's Accept-Encoding header"},
 	"connection_settings":                 {}, // istiod puts it into listeners; see maxConnections for the rest
 }
 
@@ -178,7 +178,7 @@ const (
 )
 
 // maxConnections reads the limit of connections in the order in which Istio's agent does; 0: there is none.
-func maxConnections(pc *meshv1.ProxyConfig, env environ) int {
+func readMaxConnections(pc *meshv1.ProxyConfig, env envReader) int {
 	if n := pc.GetConnectionSettings().GetGlobalDownstreamConnectionLimit().GetValue(); n > 0 {
 		return int(n)
 	}
@@ -194,33 +194,33 @@ func maxConnections(pc *meshv1.ProxyConfig, env environ) int {
 		if err == nil && n > 0 {
 			return n
 		}
-		env.rep.add(true, source.field, source.value, "is not a valid number of connections and is ignored")
+		env.reports.add(true, source.field, source.value, "is not a valid number of connections and is ignored")
 	}
 	return 0
 }
 
 // reportProxyConfig reports the fields that are set, differ from the default, and are not honoured.
-func reportProxyConfig(pc *meshv1.ProxyConfig, rep *reports) {
+func reportProxyConfig(pc *meshv1.ProxyConfig, rep *settingReports) {
 	if _, has := pc.GetRuntimeValues()[runtimeMaxConnections]; has {
 		pc = proto.CloneOf(pc)
 		delete(pc.RuntimeValues, runtimeMaxConnections)
 	}
 	def := defaultProxyConfig().ProtoReflect()
 	pc.ProtoReflect().Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		fate, known := proxyConfigFate[string(fd.Name())]
-		if known && fate.why == "" || v.Equal(def.Get(fd)) {
+		support, known := proxyConfigSupport[string(fd.Name())]
+		if known && support.reason == "" || v.Equal(def.Get(fd)) {
 			return true
 		}
 		if !known {
-			fate.why, fate.loud = "unknown field", true
+			support.reason, support.warn = "unknown field", true
 		}
-		rep.add(fate.loud, "ProxyConfig."+fd.JSONName(), valueText(fd, v), fate.why)
+		rep.add(support.warn, "ProxyConfig."+fd.JSONName(), formatFieldValue(fd, v), support.reason)
 		return true
 	})
 }
 
 // valueText prints a field's value as compact JSON.
-func valueText(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
+func formatFieldValue(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	one := (&meshv1.ProxyConfig{}).ProtoReflect()
 	one.Set(fd, v)
 	var members map[string]any // protojson varies its spacing on purpose; reports are compared

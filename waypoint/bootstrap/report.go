@@ -1,20 +1,20 @@
 package bootstrap
 
 // Report names a setting that does not do what it does under Istio's agent and Envoy.
-type Report struct {
-	Field string `json:"setting"` // "env NAME", "flag --name", "annotation name", "ProxyConfig.path", "label name"
-	Value string `json:"value"`   // as set; long values are cut
-	Why   string `json:"why"`
+type SettingReport struct {
+	Setting string `json:"setting"` // "env NAME", "flag --name", "annotation name", "ProxyConfig.path", "label name"
+	Value   string `json:"value"`   // as set; long values are cut
+	Reason  string `json:"why"`
 	// Loud asks for a warning instead of an informational line: traffic, policy or secrets are affected.
-	Loud bool `json:"loud"`
+	Warn bool `json:"loud"`
 }
 
-type reports []Report
+type settingReports []SettingReport
 
-func (r *reports) add(loud bool, field, value, why string) {
-	const most = 120
-	if len(value) > most {
-		value = value[:most] + "…"
+func (r *settingReports) add(warn bool, field, value, reason string) {
+	const maxValueLen = 120
+	if len(value) > maxValueLen {
+		value = value[:maxValueLen] + "…"
 	}
-	*r = append(*r, Report{Field: field, Value: value, Why: why, Loud: loud})
+	*r = append(*r, SettingReport{Setting: field, Value: value, Reason: reason, Warn: warn})
 }

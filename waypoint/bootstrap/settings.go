@@ -13,40 +13,40 @@ import (
 )
 
 // projectedToken is where the kubelet keeps the pod's token for the audience istio-ca, relative to the root.
-const projectedToken = "var/run/secrets/tokens/istio-token"
+const projectedTokenPath = "var/run/secrets/tokens/istio-token"
 
 // mountedRoot is the root certificate that people mount for a CA of their own.
-const mountedRoot = "etc/certs/root-cert.pem"
+const mountedRootCertPath = "etc/certs/root-cert.pem"
 
 // buildIdentity fills Discovery and Identity, which share token, cluster ID and server name.
-func (b *Bootstrap) buildIdentity(env environ) error {
+func (b *Bootstrap) buildIdentity(env envReader) error {
 	pc := b.ProxyConfig
 	// An absolute path, so that a relative root cannot be applied twice.
-	token, err := filepath.Abs(filepath.Join(b.Root, projectedToken))
+	token, err := filepath.Abs(filepath.Join(b.RootDir, projectedTokenPath))
 	if err != nil {
 		return err
 	}
-	policy := env.text("JWT_POLICY", "third-party-jwt")
+	policy := env.getString("JWT_POLICY", "third-party-jwt")
 	if policy == "first-party-jwt" {
-		env.rep.add(false, "env JWT_POLICY", policy, "is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
+		env.reports.add(false, "env JWT_POLICY", policy, "is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
 	}
 	// With another policy, none for one, Istio's agent sends the token when there is one, and goes without when there is not.
 	optional := policy != "third-party-jwt" && policy != "first-party-jwt"
-	if ca := env.text("CA_PROVIDER", "Citadel"); ca != "Citadel" {
+	if ca := env.getString("CA_PROVIDER", "Citadel"); ca != "Citadel" {
 		return fmt.Errorf("CA_PROVIDER %q is not supported: only Citadel (istiod's CA protocol) is; unset it or mount certificates with FILE_MOUNTED_CERTS", ca)
 	}
 	clusterID := env.vars["ISTIO_META_CLUSTER_ID"]
-	b.Discovery = Discovery{
-		Address: pc.GetDiscoveryAddress(), ServerName: serverName(pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]),
+	b.Discovery = DiscoveryConfig{
+		Address: pc.GetDiscoveryAddress(), ServerName: expectedServerName(pc.GetDiscoveryAddress(), env.vars["ISTIOD_SAN"]),
 		Plaintext:            pc.GetControlPlaneAuthPolicy() == meshv1.AuthenticationPolicy_NONE,
-		SendTokenInPlaintext: env.boolean("XDS_AUTH_PLAINTEXT", false),
+		SendTokenInPlaintext: env.getBool("XDS_AUTH_PLAINTEXT", false),
 		RootCA:               env.vars["XDS_ROOT_CA"], TokenFile: token, TokenOptional: optional, ClusterID: clusterID,
-		Headers:           env.prefixed("XDS_HEADER_"),
-		KeepaliveInterval: env.duration("GRPC_KEEPALIVE_INTERVAL", 30*time.Second),
-		KeepaliveTimeout:  env.duration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
+		Headers:           env.withPrefix("XDS_HEADER_"),
+		KeepaliveInterval: env.getDuration("GRPC_KEEPALIVE_INTERVAL", 30*time.Second),
+		KeepaliveTimeout:  env.getDuration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
 	}
 	if b.Discovery.Plaintext {
-		env.rep.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE", "the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
+		env.reports.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE", "the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
 	}
 	switch b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]; b.CompliancePolicy {
 	case "", "fips-140-2", "fips-140-3", "pqc":
@@ -60,42 +60,42 @@ func (b *Bootstrap) buildIdentity(env environ) error {
 	}
 	caRoot := env.vars["CA_ROOT_CA"]
 	if caRoot == "" && env.vars["PILOT_CERT_PROVIDER"] == "custom" {
-		caRoot = mountedRoot
+		caRoot = mountedRootCertPath
 	}
-	key := identity.KeyKind{RSABits: env.integer("WORKLOAD_RSA_KEY_SIZE", 2048)}
+	key := identity.KeyKind{RSABits: env.getInt("WORKLOAD_RSA_KEY_SIZE", 2048)}
 	switch alg := env.vars["ECC_SIGNATURE_ALGORITHM"]; alg {
 	case "":
 	case "ECDSA":
 		key.ECDSA = true
-		switch curve := env.text("ECC_CURVE", "P256"); curve {
+		switch curve := env.getString("ECC_CURVE", "P256"); curve {
 		case "P256":
 		case "P384":
 			key.P384 = true
 		default:
-			env.rep.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
+			env.reports.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
 		}
 	default:
-		env.rep.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
+		env.reports.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
 	}
 	b.Identity = identity.SourceConfig{
-		Root: b.Root, FileMounted: env.boolean("FILE_MOUNTED_CERTS", false),
-		SDSSocket: env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"], SDSTimeout: env.duration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
+		Root: b.RootDir, FileMounted: env.getBool("FILE_MOUNTED_CERTS", false),
+		SDSSocket: env.vars["WORKLOAD_IDENTITY_SOCKET_FILE"], SDSTimeout: env.getDuration("WORKLOAD_IDENTITY_SOCKET_TIMEOUT", 0), OutputDir: env.vars["OUTPUT_CERTS"],
 		CSR: identity.CSRConfig{
-			Address: caAddress, ServerName: serverName(caAddress, caName), RootCA: caRoot,
-			TokenFile: token, TokenOptional: optional, ClusterID: clusterID, Headers: env.prefixed("CA_HEADER_"),
+			Address: caAddress, ServerName: expectedServerName(caAddress, caName), RootCA: caRoot,
+			TokenFile: token, TokenOptional: optional, ClusterID: clusterID, Headers: env.withPrefix("CA_HEADER_"),
 			CertSigner:  env.vars["ISTIO_META_CERT_SIGNER"],
-			TrustDomain: env.text("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
-			ServiceAccount: env.text("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
-			Key:            key, TTL: env.duration("SECRET_TTL", 24*time.Hour),
-			GraceRatio:  env.number("SECRET_GRACE_PERIOD_RATIO", 0.5),
-			GraceJitter: env.number("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
+			TrustDomain: env.getString("TRUST_DOMAIN", "cluster.local"), Namespace: env.vars["POD_NAMESPACE"],
+			ServiceAccount: env.getString("SERVICE_ACCOUNT", env.vars["ISTIO_META_SERVICE_ACCOUNT"]),
+			Key:            key, TTL: env.getDuration("SECRET_TTL", 24*time.Hour),
+			GraceRatio:  env.getFloat("SECRET_GRACE_PERIOD_RATIO", 0.5),
+			GraceJitter: env.getFloat("SECRET_GRACE_PERIOD_RATIO_JITTER", 0.01),
 		},
 	}
 	return nil
 }
 
 // serverName is the name that istiod's certificate must carry: override, else the host of address.
-func serverName(address, override string) string {
+func expectedServerName(address, override string) string {
 	if override != "" {
 		return override
 	}
@@ -104,58 +104,58 @@ func serverName(address, override string) string {
 		return address // refused with a better message where the address is used
 	}
 	if host == "localhost" {
-		return istiodHost
+		return defaultIstiodHost
 	}
 	return host
 }
 
 // Stats says which of Envoy's statistics are kept and how they are shaped.
-type Stats struct {
-	Asked            Inclusion            // what somebody wants beside those that Istio always keeps
+type StatsConfig struct {
+	Asked            StatsInclusion       // what somebody wants beside those that Istio always keeps
 	Buckets          map[string][]float64 // histogram name prefix → bucket bounds
 	EvictionInterval time.Duration        // 0: never
 	LocalhostOnly    bool                 // METRICS_LOCALHOST_ACCESS_ONLY: 15090 on loopback
 }
 
 // Inclusion is patterns of the names of statistics.
-type Inclusion struct {
+type StatsInclusion struct {
 	Prefixes, Suffixes []string
 	Regexps            []string // of the whole name
 }
 
 // newStats reads ProxyConfig.proxyStatsMatcher, or the annotations in its place. "{pod_ip}" in a pattern stands for each address of the pod.
 // extraStatTags needs no reading: labels that Telemetry resources add show whether or not they are listed, as from Istio's proxy.
-func (b *Bootstrap) newStats(rep *reports) Stats {
+func (b *Bootstrap) readStatsConfig(rep *settingReports) StatsConfig {
 	const prefix = "sidecar.istio.io/"
-	pick := func(annotation string, list []string) (asked []string) {
+	pick := func(annotation string, list []string) (patterns []string) {
 		if v := b.Annotations[prefix+annotation]; v != "" {
 			list = strings.Split(v, ",") // instead of, not besides, ProxyConfig
 		}
 		for _, pattern := range list {
 			if !strings.Contains(pattern, "{pod_ip}") {
-				asked = append(asked, pattern)
+				patterns = append(patterns, pattern)
 				continue
 			}
 			for _, ip := range b.IPs {
-				asked = append(asked, strings.ReplaceAll(pattern, "{pod_ip}", ip.String()))
+				patterns = append(patterns, strings.ReplaceAll(pattern, "{pod_ip}", ip.String()))
 			}
 		}
-		return asked
+		return patterns
 	}
-	bad := func(annotation, why string) {
-		rep.add(true, "annotation "+prefix+annotation, b.Annotations[prefix+annotation], why)
+	reportInvalid := func(annotation, reason string) {
+		rep.add(true, "annotation "+prefix+annotation, b.Annotations[prefix+annotation], reason)
 	}
 	interval := func(annotation string) time.Duration {
 		text := b.Annotations[prefix+annotation]
 		d, err := time.ParseDuration(text)
 		if text != "" && (err != nil || d <= 0) {
-			bad(annotation, "must be a positive duration; using the default")
+			reportInvalid(annotation, "must be a positive duration; using the default")
 		}
 		return max(d, 0)
 	}
 	m := b.ProxyConfig.GetProxyStatsMatcher()
-	s := Stats{
-		Asked: Inclusion{
+	s := StatsConfig{
+		Asked: StatsInclusion{
 			Prefixes: pick("statsInclusionPrefixes", m.GetInclusionPrefixes()),
 			Suffixes: pick("statsInclusionSuffixes", m.GetInclusionSuffixes()),
 			Regexps:  pick("statsInclusionRegexps", m.GetInclusionRegexps()),
@@ -167,10 +167,10 @@ func (b *Bootstrap) newStats(rep *reports) Stats {
 		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(), "ignored; every scrape returns current values")
 	}
 	if v := b.Annotations[prefix+"statsHistogramBuckets"]; v != "" && json.Unmarshal([]byte(v), &s.Buckets) != nil {
-		bad("statsHistogramBuckets", "must be a JSON object that maps metric prefixes to bucket bounds; using the default buckets")
+		reportInvalid("statsHistogramBuckets", "must be a JSON object that maps metric prefixes to bucket bounds; using the default buckets")
 	}
 	if b.Annotations[prefix+"statsHistogramBins"] != "" {
-		bad("statsHistogramBins", "not supported; set the buckets with statsHistogramBuckets")
+		reportInvalid("statsHistogramBins", "not supported; set the buckets with statsHistogramBuckets")
 	}
 	return s
 }

@@ -15,18 +15,18 @@ import (
 // clusters have none, which is nil: all requests share their connections.
 type Binding struct {
 	// Server is the name of the server that the client asked for, in lower case and without a port.
-	Server string
+	ServerName string
 	// SNI: Server is sent as the server name of TLS. Verify: the server's certificate has to have it.
-	SNI, Verify bool
+	SendSNI, VerifyName bool
 	// Client and Local are the two ends of the client's connection, for a PROXY header.
 	Client, Local netip.AddrPort
 }
 
 // Bind returns the Binding of an HTTP request to the cluster. The name of the server is the request's authority, after rewrites of its
 // route, or the value of override_auto_sni_header. client and local are the ends of the client's connection.
-func (c *Cluster) Bind(q *message.Head, client, local netip.AddrPort) *Binding {
+func (c *Cluster) BindRequest(q *message.Head, client, local netip.AddrPort) *Binding {
 	cfg := c.Config()
-	if !cfg.Binds() {
+	if !cfg.NeedsDedicatedConns() {
 		return nil
 	}
 	authority := q.Authority
@@ -35,28 +35,28 @@ func (c *Cluster) Bind(q *message.Head, client, local netip.AddrPort) *Binding {
 			authority = v
 		}
 	}
-	return bind(cfg, authority, client, local)
+	return newBinding(cfg, authority, client, local)
 }
 
 // BindSession returns the Binding of a TCP session. It has no authority: the name of the server is that of the service. Envoy sends and
 // verifies none, so that with the roots of the system anybody's certificate would do.
 func (c *Cluster) BindSession(client, local netip.AddrPort) *Binding {
 	cfg := c.Config()
-	if !cfg.Binds() {
+	if !cfg.NeedsDedicatedConns() {
 		return nil
 	}
-	return bind(cfg, cfg.Service.Host, client, local)
+	return newBinding(cfg, cfg.Service.Host, client, local)
 }
 
-func bind(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *Binding {
+func newBinding(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *Binding {
 	b := &Binding{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
-		b.Server, _ = splitAuthority(authority)
-		_, err := netip.ParseAddr(b.Server)
-		b.SNI = cfg.AutoSNI && b.Server != "" && err != nil // an address is no server name (RFC 6066, 3)
-		b.Verify = cfg.AutoSANValidation
+		b.ServerName, _ = splitAuthority(authority)
+		_, err := netip.ParseAddr(b.ServerName)
+		b.SendSNI = cfg.AutoSNI && b.ServerName != "" && err != nil // an address is no server name (RFC 6066, 3)
+		b.VerifyName = cfg.AutoSANValidation
 	}
-	if cfg.TellsClient {
+	if cfg.SendsProxyHeader {
 		b.Client, b.Local = client, local
 	}
 	return b
@@ -74,28 +74,28 @@ func splitAuthority(authority string) (host, port string) {
 }
 
 // keep returns a copy for a connection, which lives longer than the request whose text b refers to.
-func (b *Binding) keep() *Binding {
+func (b *Binding) clone() *Binding {
 	if b == nil {
 		return nil
 	}
 	own := *b
-	own.Server = strings.Clone(b.Server)
+	own.ServerName = strings.Clone(b.ServerName)
 	return &own
 }
 
 // same tells whether a connection that was made for a may carry a request with b.
-func same(a, b *Binding) bool { return a == b || a != nil && b != nil && *a == *b }
+func sameBinding(a, b *Binding) bool { return a == b || a != nil && b != nil && *a == *b }
 
 // key is equal for equal Bindings, and empty for none.
-func (b *Binding) key() string {
+func (b *Binding) poolKey() string {
 	if b == nil {
 		return ""
 	}
-	key := "|" + b.Server
-	if b.SNI {
+	key := "|" + b.ServerName
+	if b.SendSNI {
 		key += "|sni"
 	}
-	if b.Verify {
+	if b.VerifyName {
 		key += "|verified"
 	}
 	if b.Client.IsValid() {
@@ -105,28 +105,28 @@ func (b *Binding) key() string {
 }
 
 // names are those that the TLS handshake with an endpoint is about.
-func (b *Binding) names(hostname string) identity.ConnectionOptions {
+func (b *Binding) tlsOptions(hostname string) identity.ConnectionOptions {
 	o := identity.ConnectionOptions{HostName: hostname}
-	if b != nil && b.SNI {
-		o.SNI = b.Server
+	if b != nil && b.SendSNI {
+		o.SNI = b.ServerName
 	}
-	if b != nil && b.Verify {
-		o.VerifyHosts = []string{b.Server}
+	if b != nil && b.VerifyName {
+		o.VerifyHosts = []string{b.ServerName}
 	}
 	return o
 }
 
 // proxySignature begins a PROXY header of version 2.
-const proxySignature = "\r\n\r\n\x00\r\nQUIT\n"
+const proxyV2Signature = "\r\n\r\n\x00\r\nQUIT\n"
 
 // proxyHeader is the PROXY header (HAProxy's "The PROXY protocol", 2.1 and 2.2) that tells an endpoint of the client's connection. Without
 // a client, as on connections of this proxy's own, it says that the connection is the proxy's.
-func proxyHeader(v compiled.ProxyProtocol, b *Binding) []byte {
+func proxyProtocolHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 	if b == nil || !b.Client.IsValid() || !b.Local.IsValid() {
 		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")
 		}
-		return append([]byte(proxySignature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, nothing follows
+		return append([]byte(proxyV2Signature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, nothing follows
 	}
 	from, to := b.Client.Addr().Unmap(), b.Local.Addr().Unmap()
 	v4 := from.Is4() && to.Is4()
@@ -147,7 +147,7 @@ func proxyHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 	if v4 {
 		family = 0x11
 	}
-	header := append([]byte(proxySignature), 0x21, family)                 // PROXY
+	header := append([]byte(proxyV2Signature), 0x21, family)               // PROXY
 	header = binary.BigEndian.AppendUint16(header, uint16(len(addresses))) //nolint:gosec // 12 or 36
 	return append(header, addresses...)
 }

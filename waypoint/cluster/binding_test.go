@@ -20,8 +20,8 @@ import (
 )
 
 // What auto_sni and auto_san_validation make of an authority.
-func TestNamesOfTLS(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
+func TestTLSNamesFromAuthority(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
 	for _, e := range []struct{ authority, header, sni, verify string }{
 		{"api.example.com", "", "api.example.com", "api.example.com"},
 		{"API.Example.com:8443", "", "api.example.com", "api.example.com"},
@@ -35,21 +35,21 @@ func TestNamesOfTLS(t *testing.T) {
 		if e.header != "" {
 			q.Fields.Append("x-name", e.header)
 		}
-		got := c.Bind(q, netip.AddrPort{}, netip.AddrPort{}).names("")
+		got := c.BindRequest(q, netip.AddrPort{}, netip.AddrPort{}).tlsOptions("")
 		if got.SNI != e.sni || len(got.VerifyHosts) != 1 || got.VerifyHosts[0] != e.verify {
 			t.Errorf("%+v: SNI %q, certificate %q", e, got.SNI, got.VerifyHosts)
 		}
 	}
-	if got := c.BindSession(netip.AddrPort{}, netip.AddrPort{}).names(""); got.SNI != "db.example.com" || got.VerifyHosts[0] != "db.example.com" {
+	if got := c.BindSession(netip.AddrPort{}, netip.AddrPort{}).tlsOptions(""); got.SNI != "db.example.com" || got.VerifyHosts[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
-	if _, plain := single(t, &compiled.Cluster{}); plain.Bind(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
+	if _, plain := newSingleCluster(t, &compiled.Cluster{}); plain.BindRequest(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
 }
 
 // A connection that was made for one name carries no request for another, whichever protocol it speaks.
-func TestConnectionsBelongToNames(t *testing.T) {
+func TestConnectionsAreBoundToServerName(t *testing.T) {
 	for _, version := range []message.Version{message.HTTP11, message.HTTP2} {
 		server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("x-sni", r.TLS.ServerName)
@@ -66,17 +66,17 @@ func TestConnectionsBelongToNames(t *testing.T) {
 			return &tls.Config{ServerName: names.SNI, InsecureSkipVerify: true, NextProtos: []string{next}}, nil //nolint:gosec // names are what is tested
 		}})
 		t.Cleanup(m.Close)
-		ep := endpoint(server.Listener.Addr().String(), 1, 0, 0)
+		ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 		ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
-		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 			Name: "c", Protocol: compiled.UseDownstream, AutoSNI: true, Endpoints: []*compiled.Endpoint{ep},
-			Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+			CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
 		}}})
 		c := m.Get("c")
 		made := map[string]string{} // connections by name
 		for range 3 {
 			for _, name := range []string{"a.example", "b.example"} {
-				sni, conn := ask(t, c, version, name)
+				sni, conn := sendWithAuthority(t, c, version, name)
 				if sni != name {
 					t.Errorf("version %v: a request for %s went on a connection for %s", version, name, sni)
 				}
@@ -90,7 +90,7 @@ func TestConnectionsBelongToNames(t *testing.T) {
 }
 
 // A server over TLS learns which protocol the requests have, unless the configuration names others.
-func TestProtocolIsOffered(t *testing.T) {
+func TestALPNMatchesUpstreamProtocol(t *testing.T) {
 	for configured, want := range map[string]map[compiled.Protocol]string{
 		"":         {compiled.UpstreamHTTP1: "http/1.1", compiled.UpstreamHTTP2: "h2"},
 		"istio-h1": {compiled.UpstreamHTTP1: "istio-h1"},
@@ -114,11 +114,11 @@ func TestProtocolIsOffered(t *testing.T) {
 				return cfg, nil
 			}})
 			t.Cleanup(m.Close)
-			ep := endpoint(server.Listener.Addr().String(), 1, 0, 0)
+			ep := newTestEndpoint(server.Listener.Addr().String(), 1, 0, 0)
 			ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
-			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {
+			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {
 				Name: "c", Protocol: protocol, Endpoints: []*compiled.Endpoint{ep},
-				Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
 			}}})
 			if _, err := m.Get("c").Hosts()[0].Acquire(t.Context(), message.HTTP11, nil); err == nil {
 				t.Error("the server refuses, and there is a connection")
@@ -131,35 +131,35 @@ func TestProtocolIsOffered(t *testing.T) {
 }
 
 // A client that makes names up, or connects anew each time, fills neither our memory nor the endpoint's.
-func TestBoundConnectionsAreFew(t *testing.T) {
-	one, _ := http1(t)
+func TestIdleBoundConnectionsAreLimited(t *testing.T) {
+	one, _ := startHTTP1Backend(t)
 	release := make(chan struct{})
 	close(release)
-	two, _, _ := backend2(t, release)
+	two, _, _ := startHTTP2Backend(t, release)
 	for _, e := range []struct {
 		address  string
 		protocol compiled.Protocol
 	}{{one, compiled.UpstreamHTTP1}, {two, compiled.UpstreamHTTP2}} {
-		_, c := single(t, &compiled.Cluster{TellsClient: true, Protocol: e.protocol, Endpoints: []*compiled.Endpoint{endpoint(e.address, 1, 0, 0)}})
+		_, c := newSingleCluster(t, &compiled.Cluster{SendsProxyHeader: true, Protocol: e.protocol, Endpoints: []*compiled.Endpoint{newTestEndpoint(e.address, 1, 0, 0)}})
 		h := c.Hosts()[0]
-		for port := range uint16(maxBound + 50) {
-			if err := getFor(h, c.BindSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
+		for port := range uint16(maxIdleBoundConns + 50) {
+			if err := sendGetWithBinding(h, c.BindSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
 				t.Fatal(err)
 			}
 		}
 		h.mu.Lock()
-		idle := len(h.idle)
+		idle := len(h.idleConns)
 		h.mu.Unlock()
-		if n := idle + h.pool2().Conns(); n == 0 || n > maxBound {
-			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n, maxBound)
+		if n := idle + h.http2Pool().NumConns(); n == 0 || n > maxIdleBoundConns {
+			t.Errorf("protocol %d: %d connections are kept, want some and at most %d", e.protocol, n, maxIdleBoundConns)
 		}
 	}
 }
 
-func ask(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
+func sendWithAuthority(t *testing.T, c *Cluster, v message.Version, authority string) (sni, connection string) {
 	t.Helper()
 	q := &message.Head{Method: "GET", Scheme: "https", Authority: authority, Path: "/"}
-	h, b := c.Hosts()[0], c.Bind(q, netip.AddrPort{}, netip.AddrPort{})
+	h, b := c.Hosts()[0], c.BindRequest(q, netip.AddrPort{}, netip.AddrPort{})
 	l, ok := h.TryAcquire(v, b)
 	if !ok {
 		var err error
@@ -188,7 +188,7 @@ func ask(t *testing.T, c *Cluster, v message.Version, authority string) (sni, co
 }
 
 // The examples of HAProxy's specification, and what it leaves to a proxy.
-func TestProxyHeader(t *testing.T) {
+func TestProxyProtocolHeader(t *testing.T) {
 	v4 := &Binding{Client: netip.MustParseAddrPort("192.168.0.1:56324"), Local: netip.MustParseAddrPort("192.168.0.11:443")}
 	v6 := &Binding{Client: netip.MustParseAddrPort("[2001:db8::1]:1"), Local: netip.MustParseAddrPort("[2001:db8::2]:65535")}
 	mixed := &Binding{Client: v4.Client, Local: v6.Local}
@@ -202,23 +202,23 @@ func TestProxyHeader(t *testing.T) {
 		{mixed, "PROXY TCP6 ::ffff:192.168.0.1 2001:db8::2 56324 65535\r\n", "\x21\x21\x00\x24" + strings.Repeat("\x00", 10) + "\xff\xff\xc0\xa8\x00\x01 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x02\xdc\x04\xff\xff"},
 		{nil, "PROXY UNKNOWN\r\n", "\x20\x00\x00\x00"},
 	} {
-		if got := string(proxyHeader(compiled.ProxyV1, e.b)); got != e.v1 {
+		if got := string(proxyProtocolHeader(compiled.ProxyV1, e.b)); got != e.v1 {
 			t.Errorf("version 1: %q, want %q", got, e.v1)
 		}
-		if got := string(proxyHeader(compiled.ProxyV2, e.b)); got != proxySignature+e.v2 {
+		if got := string(proxyProtocolHeader(compiled.ProxyV2, e.b)); got != proxyV2Signature+e.v2 {
 			t.Errorf("version 2: %q, want %q", got, e.v2)
 		}
 	}
 }
 
 // HTTP/1.1 and HTTP/2 share connections between the same requests.
-func TestBindingsAreToldApart(t *testing.T) {
+func TestBindingEqualityMatchesPoolKey(t *testing.T) {
 	one, other := netip.MustParseAddrPort("10.0.0.1:1"), netip.MustParseAddrPort("10.0.0.2:2")
-	all := []*Binding{nil, {Server: "a"}, {Server: "b"}, {Server: "a", SNI: true}, {Server: "a", Verify: true}, {Server: "a", SNI: true, Verify: true},
-		{Client: one, Local: other}, {Client: other, Local: one}, {Server: "a", Client: one, Local: other}}
+	all := []*Binding{nil, {ServerName: "a"}, {ServerName: "b"}, {ServerName: "a", SendSNI: true}, {ServerName: "a", VerifyName: true}, {ServerName: "a", SendSNI: true, VerifyName: true},
+		{Client: one, Local: other}, {Client: other, Local: one}, {ServerName: "a", Client: one, Local: other}}
 	for i, a := range all {
 		for j, b := range all {
-			if same(a, b.keep()) != (i == j) || (a.key() == b.key()) != (i == j) {
+			if sameBinding(a, b.clone()) != (i == j) || (a.poolKey() == b.poolKey()) != (i == j) {
 				t.Errorf("%+v and %+v", a, b)
 			}
 		}

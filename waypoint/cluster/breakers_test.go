@@ -16,22 +16,22 @@ import (
 )
 
 func TestMaxRequests(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: many(2), Limits: compiled.CircuitBreakers{MaxRequests: 2}})
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(2), CircuitBreakers: compiled.CircuitBreakers{MaxRequests: 2}})
 	a, b := c.Hosts()[0], c.Hosts()[1]
-	if !a.TryBegin() || !b.TryBegin() || a.TryBegin() {
+	if !a.TryBeginRequest() || !b.TryBeginRequest() || a.TryBeginRequest() {
 		t.Error("not two of three")
 	}
 	if c.Stats.Overflows.Load() != 1 || c.Stats.RequestsActive.Load() != 2 || a.Active() != 1 {
 		t.Errorf("%d overflows, %d active", c.Stats.Overflows.Load(), c.Stats.RequestsActive.Load())
 	}
-	b.End()
-	if !a.TryBegin() {
+	b.EndRequest()
+	if !a.TryBeginRequest() {
 		t.Error("one has ended, and there is no room")
 	}
 }
 
-func TestMaxConnectionsOfSessions(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{MaxConnections: 1}})
+func TestMaxConnectionsLimitsSessions(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}})
 	h := c.Hosts()[0]
 	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.SessionOverflows.Load() != 1 {
 		t.Error("not one of two")
@@ -43,21 +43,21 @@ func TestMaxConnectionsOfSessions(t *testing.T) {
 }
 
 func TestMaxRetries(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited}})
-	if !c.TryRetry() || c.TryRetry() || c.Stats.RetriesTotal.Load() != 1 || c.Stats.RetryOverflows.Load() != 1 {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited}})
+	if !c.TryBeginRetry() || c.TryBeginRetry() || c.Stats.RetriesTotal.Load() != 1 || c.Stats.RetryOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
 	c.EndRetry()
-	if !c.TryRetry() {
+	if !c.TryBeginRetry() {
 		t.Error("the retry has ended, and there is no room")
 	}
 }
 
 func TestRetryBudget(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), CircuitBreakers: compiled.CircuitBreakers{
 		MaxRequests: unlimited, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
 	retries := func() (n int) {
-		for c.TryRetry() {
+		for c.TryBeginRetry() {
 			n++
 		}
 		for range n {
@@ -69,7 +69,7 @@ func TestRetryBudget(t *testing.T) {
 		t.Errorf("nothing in flight: %d retries, want min_retry_concurrency 3", n)
 	}
 	for range 50 {
-		c.Hosts()[0].Begin()
+		c.Hosts()[0].BeginRequest()
 	}
 	if n := retries(); n != 10 {
 		t.Errorf("50 requests in flight: %d retries, want 20 percent", n)
@@ -77,13 +77,13 @@ func TestRetryBudget(t *testing.T) {
 }
 
 // http1 answers each request after a moment, and remembers how many connections were open at the same time.
-func http1(t *testing.T) (addr string, most *atomic.Int64) {
+func startHTTP1Backend(t *testing.T) (addr string, peakConns *atomic.Int64) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	most = &atomic.Int64{}
+	peakConns = &atomic.Int64{}
 	var open atomic.Int64
 	var wg sync.WaitGroup
 	t.Cleanup(func() { _ = l.Close(); wg.Wait() })
@@ -93,8 +93,8 @@ func http1(t *testing.T) (addr string, most *atomic.Int64) {
 			if err != nil {
 				return
 			}
-			if n := open.Add(1); n > most.Load() {
-				most.Store(n)
+			if n := open.Add(1); n > peakConns.Load() {
+				peakConns.Store(n)
 			}
 			wg.Add(1)
 			go func() {
@@ -113,12 +113,12 @@ func http1(t *testing.T) (addr string, most *atomic.Int64) {
 			}()
 		}
 	}()
-	return l.Addr().String(), most
+	return l.Addr().String(), peakConns
 }
 
-func get(h *Host) error { return getFor(h, nil) }
+func sendGet(h *Host) error { return sendGetWithBinding(h, nil) }
 
-func getFor(h *Host, b *Binding) error {
+func sendGetWithBinding(h *Host, b *Binding) error {
 	l, ok := h.TryAcquire(message.HTTP11, b)
 	if !ok {
 		var err error
@@ -146,32 +146,32 @@ func getFor(h *Host, b *Binding) error {
 
 // Forty requests share two connections; those that find none wait for one.
 func TestMaxConnections(t *testing.T) {
-	addr, most := http1(t)
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: compiled.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: unlimited}})
+	addr, peakConns := startHTTP1Backend(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: unlimited}})
 	var wg sync.WaitGroup
 	for range 40 {
 		wg.Add(1)
 		go func() {
 			defer wg.Done()
-			if err := get(c.Hosts()[0]); err != nil {
+			if err := sendGet(c.Hosts()[0]); err != nil {
 				t.Error(err)
 			}
 		}()
 	}
 	wg.Wait()
-	if most.Load() != 2 || c.Stats.ConnectionsTotal.Load() != 2 {
-		t.Errorf("%d connections at the same time, %d in all, want 2", most.Load(), c.Stats.ConnectionsTotal.Load())
+	if peakConns.Load() != 2 || c.Stats.ConnectionsTotal.Load() != 2 {
+		t.Errorf("%d connections at the same time, %d in all, want 2", peakConns.Load(), c.Stats.ConnectionsTotal.Load())
 	}
 	if c.Stats.PendingActive.Load() != 0 || c.Stats.Overflows.Load() != 0 {
 		t.Errorf("pending %d, overflows %d", c.Stats.PendingActive.Load(), c.Stats.Overflows.Load())
 	}
 }
 
-func TestMaxPending(t *testing.T) {
-	addr, _ := http1(t)
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
+func TestMaxPendingRequests(t *testing.T) {
+	addr, _ := startHTTP1Backend(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
 	h := c.Hosts()[0]
 	l, err := h.Acquire(context.Background(), message.HTTP11, nil)
 	if err != nil {
@@ -199,12 +199,12 @@ func TestMaxPending(t *testing.T) {
 
 // Connections to one host do not keep another host from having one.
 func TestEveryHostMayHaveAConnection(t *testing.T) {
-	a, _ := http1(t)
-	b, _ := http1(t)
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(a, 1, 0, 0), endpoint(b, 1, 0, 0)},
-		Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
+	a, _ := startHTTP1Backend(t)
+	b, _ := startHTTP1Backend(t)
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(a, 1, 0, 0), newTestEndpoint(b, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
 	for _, h := range c.Hosts() {
-		if err := get(h); err != nil {
+		if err := sendGet(h); err != nil {
 			t.Errorf("%s: %v", h.Key, err)
 		}
 	}
@@ -217,17 +217,17 @@ func TestMaxRequestsPerConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			release := make(chan struct{})
 			close(release)
-			addr, _, _ := backend2(t, release)
+			addr, _, _ := startHTTP2Backend(t, release)
 			if protocol == compiled.UpstreamHTTP1 {
-				addr, _ = http1(t)
+				addr, _ = startHTTP1Backend(t)
 			}
-			_, c := single(t, &compiled.Cluster{Protocol: protocol, Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)}, MaxRequests: 2,
-				Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
+			_, c := newSingleCluster(t, &compiled.Cluster{Protocol: protocol, Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)}, MaxRequests: 2,
+				CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
 			const requests = 10
 			done := make(chan error, 1)
 			go func() {
 				for range requests {
-					if err := get(c.Hosts()[0]); err != nil {
+					if err := sendGet(c.Hosts()[0]); err != nil {
 						done <- err
 						return
 					}

@@ -17,25 +17,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func endpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
-	return &compiled.Endpoint{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: weight, Priority: priority,
+func newTestEndpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
+	return &compiled.Endpoint{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: weight, Priority: priority,
 		Health: health, Hops: []compiled.Hop{{Dial: addr}}}
 }
 
-func single(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) {
+func newSingleCluster(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) {
 	t.Helper()
 	m := NewManager(Options{})
 	t.Cleanup(m.Close)
 	cfg.Name = "c"
-	if cfg.Limits == (compiled.CircuitBreakers{}) {
-		cfg.Limits = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+	if cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
+		cfg.CircuitBreakers = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
 	}
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": cfg}})
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 	return m, m.Get("c")
 }
 
 // share picks n times and returns each endpoint's part.
-func share(t *testing.T, c *Cluster, n int) map[string]float64 {
+func pickShares(t *testing.T, c *Cluster, n int) map[string]float64 {
 	t.Helper()
 	got := map[string]float64{}
 	for range n {
@@ -48,16 +48,16 @@ func share(t *testing.T, c *Cluster, n int) map[string]float64 {
 	return got
 }
 
-func near(a, b float64) bool { return math.Abs(a-b) < 0.05 }
+func approxEqual(a, b float64) bool { return math.Abs(a-b) < 0.05 }
 
-func TestPolicies(t *testing.T) {
+func TestLBPoliciesDistributeByWeight(t *testing.T) {
 	three := func(wa, wb, wc uint32) []*compiled.Endpoint {
-		return []*compiled.Endpoint{endpoint("10.0.0.1:80", wa, 0, 0), endpoint("10.0.0.2:80", wb, 0, 0), endpoint("10.0.0.3:80", wc, 0, 0)}
+		return []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", wa, 0, 0), newTestEndpoint("10.0.0.2:80", wb, 0, 0), newTestEndpoint("10.0.0.3:80", wc, 0, 0)}
 	}
 	for _, p := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.Random} {
-		_, c := single(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LB{Policy: p}})
-		for k, s := range share(t, c, 9000) {
-			if !near(s, 1.0/3) {
+		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LBConfig{Policy: p}})
+		for k, s := range pickShares(t, c, 9000) {
+			if !approxEqual(s, 1.0/3) {
 				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
 			}
 		}
@@ -65,52 +65,52 @@ func TestPolicies(t *testing.T) {
 		if p == compiled.Random {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy.
 		}
-		_, c = single(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LB{Policy: p}})
-		if s := share(t, c, 9000); !near(s["10.0.0.3:80"], heavy) || !near(s["10.0.0.1:80"], (1-heavy)/2) {
+		_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LBConfig{Policy: p}})
+		if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.3:80"], heavy) || !approxEqual(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
 	}
 }
 
-func TestLeastRequestAvoidsTheBusy(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
+func TestLeastRequestAvoidsBusyHost(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)}})
 	busy := c.Hosts()[0]
 	for range 10 {
-		busy.Begin()
+		busy.BeginRequest()
 	}
-	if s := share(t, c, 4000); !near(s[busy.Key], 0.25) { // picked only when both choices fall on it
+	if s := pickShares(t, c, 4000); !approxEqual(s[busy.Key], 0.25) { // picked only when both choices fall on it
 		t.Errorf("the busy one gets %.2f", s[busy.Key])
 	}
 }
 
-func TestUnhealthyAndPriorities(t *testing.T) {
+func TestUnhealthyHostsAndPriorityFailover(t *testing.T) {
 	up, down := compiled.Healthy, compiled.Unhealthy
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, up), endpoint("10.0.0.2:80", 1, 0, down)}})
-	if s := share(t, c, 100); s["10.0.0.1:80"] < 0.999 {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down)}})
+	if s := pickShares(t, c, 100); s["10.0.0.1:80"] < 0.999 {
 		t.Errorf("an unhealthy endpoint was picked: %v", s)
 	}
-	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}})
+	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)}})
 	if _, err := c.Pick(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
 		t.Errorf("panic threshold 0: %v", err)
 	}
-	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}, LB: compiled.LB{PanicThreshold: 50}})
+	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, down)}, LB: compiled.LBConfig{PanicThreshold: 50}})
 	if _, err := c.Pick(&PickContext{}); err != nil {
 		t.Errorf("panic threshold 50: %v", err)
 	}
 	// Half of priority 0 is healthy: 1.4 × 0.5 of the load stays there, the rest spills.
-	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
-		endpoint("10.0.0.1:80", 1, 0, up), endpoint("10.0.0.2:80", 1, 0, down), endpoint("10.0.1.1:80", 1, 1, up)}})
-	if s := share(t, c, 9000); !near(s["10.0.0.1:80"], 0.7) || !near(s["10.0.1.1:80"], 0.3) {
+	_, c = newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
+		newTestEndpoint("10.0.0.1:80", 1, 0, up), newTestEndpoint("10.0.0.2:80", 1, 0, down), newTestEndpoint("10.0.1.1:80", 1, 1, up)}})
+	if s := pickShares(t, c, 9000); !approxEqual(s["10.0.0.1:80"], 0.7) || !approxEqual(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
 	}
 }
 
 func TestPreviousHostsAreSkipped(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)}})
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
-		h, err := c.Pick(&PickContext{Skip: []*Host{first}, SkipAttempts: 5})
+		h, err := c.Pick(&PickContext{SkipHosts: []*Host{first}, SkipAttempts: 5})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -125,16 +125,16 @@ func TestPreviousHostsAreSkipped(t *testing.T) {
 
 // A push that changes a cluster's endpoints keeps the state of those that stay, and a cluster that is gone serves those who
 // are on their way to it until it is pruned.
-func TestStateOutlivesAPush(t *testing.T) {
-	a, b := endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)
-	m, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{a}})
+func TestHostStateSurvivesPush(t *testing.T) {
+	a, b := newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 1, 0, 0)
+	m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{a}})
 	h := c.Hosts()[0]
-	h.Begin()
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}}})
+	h.BeginRequest()
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}}})
 	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.Active() != 1 {
 		t.Error("the host's state was lost")
 	}
-	empty := &compiled.Program{Clusters: map[string]*compiled.Cluster{}}
+	empty := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
 	m.Update(empty)
 	if m.Get("c") == nil {
 		t.Error("gone before it was pruned")
@@ -146,7 +146,7 @@ func TestStateOutlivesAPush(t *testing.T) {
 }
 
 func TestOriginalDestination(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{OriginalDst: &compiled.OriginalDst{Hops: func(d netip.AddrPort) []compiled.Hop {
+	_, c := newSingleCluster(t, &compiled.Cluster{OriginalDst: &compiled.OriginalDst{Hops: func(d netip.AddrPort) []compiled.Hop {
 		return []compiled.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
 	}}})
 	dst := netip.MustParseAddrPort("10.244.0.7:8080")
@@ -164,7 +164,7 @@ func TestOriginalDestination(t *testing.T) {
 }
 
 // backend2 is an HTTP/2 server that counts its connections and holds its streams until release is closed.
-func backend2(t *testing.T, release chan struct{}) (addr string, conns *int, mu *sync.Mutex) {
+func startHTTP2Backend(t *testing.T, release chan struct{}) (addr string, conns *int, mu *sync.Mutex) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -199,24 +199,24 @@ func backend2(t *testing.T, release chan struct{}) (addr string, conns *int, mu 
 
 // 250 requests at once need three connections of 100 streams, made once each and not one per request.
 func TestHTTP2PoolSharesConnections(t *testing.T) {
-	if n := connectionsFor250(t, unlimited); n < 3 || n > 5 {
+	if n := countConnsFor250Requests(t, unlimited); n < 3 || n > 5 {
 		t.Errorf("%d connections for 250 streams", n)
 	}
 }
 
 // With max_connections they wait for room on the one that there is.
 func TestHTTP2MaxConnections(t *testing.T) {
-	if n := connectionsFor250(t, 1); n != 1 {
+	if n := countConnsFor250Requests(t, 1); n != 1 {
 		t.Errorf("%d connections, want max_connections 1", n)
 	}
 }
 
-func connectionsFor250(t *testing.T, limit uint32) int {
+func countConnsFor250Requests(t *testing.T, limit uint32) int {
 	t.Helper()
 	release := make(chan struct{})
-	addr, conns, mu := backend2(t, release)
-	_, c := single(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2, Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
+	addr, conns, mu := startHTTP2Backend(t, release)
+	_, c := newSingleCluster(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2, Endpoints: []*compiled.Endpoint{newTestEndpoint(addr, 1, 0, 0)},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
 	var placed atomic.Int64 // requests that have a stream, or have failed to get one
@@ -271,8 +271,8 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 	return *conns
 }
 
-func TestConnectFailureSaysWhichHop(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("127.0.0.1:1", 1, 0, 0)}})
+func TestConnectErrorNamesFailedHop(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint("127.0.0.1:1", 1, 0, 0)}})
 	_, err := c.Hosts()[0].Acquire(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
 	if !errors.As(err, &ce) || ce.Hop != "dial 127.0.0.1:1" {

@@ -19,122 +19,122 @@ import (
 )
 
 // A connection that cannot be made says at which hop, is counted as failed, and leaves nothing open.
-func TestHopsThatFail(t *testing.T) {
+func TestConnectFailureAtEachHop(t *testing.T) {
 	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
-	nobody := compiled.Hop{Dial: "nobody"}
+	closedPort := compiled.Hop{Dial: "nobody"}
 	for _, c := range []struct {
 		hops    []compiled.Hop
 		delay   time.Duration
-		refuses bool
+		rejects bool
 		want    string
 		timeout bool
 		left    []string
 	}{
 		{want: "config: endpoint has no address"},
-		{hops: []compiled.Hop{nobody}, want: "dial nobody: connection refused"},
-		{hops: []compiled.Hop{nobody, secure("a")}, want: "dial nobody: connection refused"},
-		{hops: []compiled.Hop{nobody, {Proxy: compiled.ProxyV1}}, want: "dial nobody: connection refused"},
-		{hops: []compiled.Hop{nobody, pod(1).Hops[1]}, want: "dial nobody: connection refused"},
-		{hops: pod(1).Hops, refuses: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
-		{hops: pod(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true},
-		{hops: pod(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
+		{hops: []compiled.Hop{closedPort}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{closedPort, secure("a")}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{closedPort, {ProxyProtocol: compiled.ProxyV1}}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{closedPort, podEndpoint(1).Hops[1]}, want: "dial nobody: connection refused"},
+		{hops: podEndpoint(1).Hops, rejects: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
+		{hops: podEndpoint(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true},
+		{hops: podEndpoint(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
 	} {
-		inBothVersions(t, compiled.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *farm, h *Host) {
-			f.opens(c.delay, c.refuses)
+		withBothHTTPVersions(t, compiled.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *fakeNode, h *Host) {
+			f.setTunnelBehavior(c.delay, c.rejects)
 			_, err := h.Acquire(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
-			if !ok || err.Error() != c.want || ce.Timeout != c.timeout || ce.direct != (len(c.hops) == 1) || c.timeout != (time.Since(f.began) == 200*time.Millisecond) {
-				f.t.Errorf("after %v: %#v, want %s", time.Since(f.began), err, c.want)
+			if !ok || err.Error() != c.want || ce.Timeout != c.timeout || ce.singleHop != (len(c.hops) == 1) || c.timeout != (time.Since(f.startTime) == 200*time.Millisecond) {
+				f.t.Errorf("after %v: %#v, want %s", time.Since(f.startTime), err, c.want)
 			}
-			if h.Stats.ConnectFail.Load() != 1 || f.c.Stats.ConnectFailures.Load() != 1 || h.Stats.ConnectTotal.Load() != 0 || !h.Connected().IsZero() {
+			if h.Stats.ConnectFail.Load() != 1 || f.cluster.Stats.ConnectFailures.Load() != 1 || h.Stats.ConnectTotal.Load() != 0 || !h.LastConnected().IsZero() {
 				f.t.Errorf("%s: %d failures are counted", c.want, h.Stats.ConnectFail.Load())
 			}
 			f.wantConnections(h, c.left...)
 		})
 	}
-	refused := pod(1)
-	refused.Refused = errors.New("a socket that is not known")
-	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{refused}}, func(f *farm, h *Host) {
-		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, refused.Refused) {
+	invalid := podEndpoint(1)
+	invalid.ConfigErr = errors.New("a socket that is not known")
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{invalid}}, func(f *fakeNode, h *Host) {
+		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, invalid.ConfigErr) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
-		if _, err := f.c.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) || f.c.Stats.NoneHealthy.Load() != 1 {
+		if _, err := f.cluster.Connect(context.Background()); !errors.Is(err, ErrNoHealthyHost) || f.cluster.Stats.NoneHealthy.Load() != 1 {
 			f.t.Errorf("or picked: %v", err)
 		}
 	})
 }
 
 // dials is a function as a dialer.
-type dials func(ctx context.Context, address string) (net.Conn, error)
+type dialerFunc func(ctx context.Context, address string) (net.Conn, error)
 
-func (d dials) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+func (d dialerFunc) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	return d(ctx, address)
 }
 
 // The PROXY header comes before all else, and names the client.
-func TestEndpointIsToldOfTheClient(t *testing.T) {
-	heard := make(chan string, 1)
-	m := NewManager(Options{Dialer: dials(func(context.Context, string) (net.Conn, error) {
+func TestProxyProtocolHeaderIsSent(t *testing.T) {
+	received := make(chan string, 1)
+	m := NewManager(Options{Dialer: dialerFunc(func(context.Context, string) (net.Conn, error) {
 		ours, theirs := net.Pipe()
-		go func() { all, _ := io.ReadAll(theirs); heard <- string(all) }()
+		go func() { all, _ := io.ReadAll(theirs); received <- string(all) }()
 		return ours, nil
 	})})
 	defer m.Close()
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {TellsClient: true, Endpoints: []*compiled.Endpoint{
-		{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {Proxy: compiled.ProxyV1}}},
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {SendsProxyHeader: true, Endpoints: []*compiled.Endpoint{
+		{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {ProxyProtocol: compiled.ProxyV1}}},
 	}}}})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
 	for b, want := range map[*Binding]string{
-		c.BindSession(client, local):                         "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.Bind(&message.Head{Authority: "a"}, client, local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
-		c.BindSession(client, netip.AddrPort{}):              "PROXY UNKNOWN\r\n",
-		c.BindSession(netip.AddrPort{}, local):               "PROXY UNKNOWN\r\n",
+		c.BindSession(client, local):                                "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.BindRequest(&message.Head{Authority: "a"}, client, local): "PROXY TCP4 10.0.0.9 10.96.0.1 4321 80\r\n",
+		c.BindSession(client, netip.AddrPort{}):                     "PROXY UNKNOWN\r\n",
+		c.BindSession(netip.AddrPort{}, local):                      "PROXY UNKNOWN\r\n",
 	} {
 		conn, err := c.Hosts()[0].Connect(context.Background(), b)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_ = conn.Close()
-		if got := <-heard; got != want || b.Server != "" {
+		if got := <-received; got != want || b.ServerName != "" {
 			t.Errorf("%+v: %q", b, got)
 		}
 	}
 }
 
 // Each option binds by itself, and no more than it says.
-func TestWhatBinds(t *testing.T) {
+func TestEachOptionSetsOwnBindingFields(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
 		cfg  compiled.Cluster
 		want Binding
 	}{
-		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, Binding{Server: "a.example", SNI: true}},
-		{compiled.Cluster{AutoSANValidation: true}, Binding{Server: "a.example", Verify: true}},
-		{compiled.Cluster{TellsClient: true}, Binding{Client: client, Local: client}},
+		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, Binding{ServerName: "a.example", SendSNI: true}},
+		{compiled.Cluster{AutoSANValidation: true}, Binding{ServerName: "a.example", VerifyName: true}},
+		{compiled.Cluster{SendsProxyHeader: true}, Binding{Client: client, Local: client}},
 	} {
-		_, cluster := single(t, &c.cfg)
-		b := cluster.Bind(&message.Head{Authority: "a.example", Fields: *fields("x-empty", "")}, client, client)
-		if names := b.names("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SNI || (names.VerifyHosts != nil) != b.Verify {
+		_, cluster := newSingleCluster(t, &c.cfg)
+		b := cluster.BindRequest(&message.Head{Authority: "a.example", Fields: *makeHeaders("x-empty", "")}, client, client)
+		if names := b.tlsOptions("pod"); *b != c.want || names.HostName != "pod" || (names.SNI != "") != b.SendSNI || (names.VerifyHosts != nil) != b.VerifyName {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := single(t, &compiled.Cluster{}); c.BindSession(client, client) != nil {
+	if _, c := newSingleCluster(t, &compiled.Cluster{}); c.BindSession(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
 
 // Ways that differ in anything share no connection: it would have another identity, or lead elsewhere.
-func TestWaysAreToldApart(t *testing.T) {
+func TestHopsKeyDistinguishesHops(t *testing.T) {
 	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
 	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
-	through := func(c compiled.Connect) compiled.Hop { return compiled.Hop{Connect: &c} }
-	x := through(compiled.Connect{Authority: "x"})
+	through := func(c compiled.ConnectRequest) compiled.Hop { return compiled.Hop{Connect: &c} }
+	x := through(compiled.ConnectRequest{Authority: "x"})
 	seen := map[string]int{}
 	for i, hops := range [][]compiled.Hop{
 		{}, {a}, {b}, {a, one}, {a, two}, {b, one}, {a, x}, {x, one}, {a, one, x}, {b, one, x}, {a, two, x}, {a, one, x, one}, {a, one, x, two},
-		{a, one, through(compiled.Connect{Authority: "y"})}, {a, one, through(compiled.Connect{Authority: "x", UsePost: true})},
-		{a, one, through(compiled.Connect{Authority: "x", Headers: []header.Field{{Name: "n", Value: "v"}}})},
-		{a, {Proxy: compiled.ProxyV1}}, {a, {Proxy: compiled.ProxyV2}}, {through(compiled.Connect{Authority: "y"}), one},
+		{a, one, through(compiled.ConnectRequest{Authority: "y"})}, {a, one, through(compiled.ConnectRequest{Authority: "x", UsePost: true})},
+		{a, one, through(compiled.ConnectRequest{Authority: "x", Headers: []header.Field{{Name: "n", Value: "v"}}})},
+		{a, {ProxyProtocol: compiled.ProxyV1}}, {a, {ProxyProtocol: compiled.ProxyV2}}, {through(compiled.ConnectRequest{Authority: "y"}), one},
 	} {
 		if other, ok := seen[hopsKey(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
@@ -144,33 +144,33 @@ func TestWaysAreToldApart(t *testing.T) {
 }
 
 // A request of the proxy's own is counted like a client's, and on every way out.
-func TestLeasesOfOurOwn(t *testing.T) {
-	ejects := detection()
+func TestClusterLeaseAccounting(t *testing.T) {
+	ejects := testOutlierConfig()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-	cfg := compiled.Cluster{Outlier: ejects, Limits: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1}}
-	lease := func(f *farm, within time.Duration) (Lease, error) {
+	cfg := compiled.Cluster{Outlier: ejects, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1}}
+	lease := func(f *fakeNode, within time.Duration) (Lease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
-		return f.c.Lease(ctx, &PickContext{}, message.HTTP11, nil)
+		return f.cluster.Lease(ctx, &PickContext{}, message.HTTP11, nil)
 	}
-	inBothVersions(t, cfg, func(f *farm, h *Host) {
+	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
 		for i := range uint64(2) {
 			l, err := lease(f, time.Second)
-			if err != nil || h.Active() != 1 || h.Stats.RequestsTotal.Load() != i+1 || f.c.Stats.RequestsTotal.Load() != i+1 || !f.c.watched.Load() {
+			if err != nil || h.Active() != 1 || h.Stats.RequestsTotal.Load() != i+1 || f.cluster.Stats.RequestsTotal.Load() != i+1 || !f.cluster.livenessWatched.Load() {
 				f.t.Fatalf("%v, %d active", err, h.Active())
 			}
 			if _, err := lease(f, time.Second); !errors.Is(err, ErrOverflow) {
 				f.t.Errorf("beyond max_requests: %v", err)
 			}
-			if got := use(&l, "/"); got != "1" {
+			if got := sendAndRelease(&l, "/"); got != "1" {
 				f.t.Error(got)
 			}
-			h.End()
+			h.EndRequest()
 			time.Sleep(time.Second)
 		}
 	})
-	inBothVersions(t, cfg, func(f *farm, h *Host) {
-		f.opens(0, true)
+	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+		f.setTunnelBehavior(0, true)
 		if _, err := lease(f, time.Second); err == nil || h.Active() != 0 || !h.Ejected() {
 			f.t.Errorf("refused: %v, %d active, ejected %v", err, h.Active(), h.Ejected())
 		}
@@ -179,30 +179,30 @@ func TestLeasesOfOurOwn(t *testing.T) {
 		}
 	})
 	// Who waits for less than a handshake takes has one connection made for those to come.
-	inBothVersions(t, cfg, func(f *farm, h *Host) {
-		f.opens(200*time.Millisecond, false)
+	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+		f.setTunnelBehavior(200*time.Millisecond, false)
 		for range 3 {
 			if _, err := lease(f, 20*time.Millisecond); err == nil || h.Active() != 0 || h.Ejected() {
 				f.t.Errorf("in a hurry: %v, %d active, ejected %v", err, h.Active(), h.Ejected())
 			}
 		}
 		time.Sleep(time.Second)
-		if n := h.Stats.ConnectTotal.Load(); n != 1 || h.ahead.Load() || h.Ejected() {
+		if n := h.Stats.ConnectTotal.Load(); n != 1 || h.preconnecting.Load() || h.Ejected() {
 			f.t.Errorf("%d connections were made ahead", n)
 		}
 	})
-	inBothVersions(t, cfg, func(f *farm, h *Host) {
-		f.opens(200*time.Millisecond, true)
+	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+		f.setTunnelBehavior(200*time.Millisecond, true)
 		_, err := lease(f, 20*time.Millisecond)
 		if time.Sleep(time.Second); err == nil || !h.Ejected() {
 			f.t.Errorf("refused, when nobody waits any more: %v, ejected %v", err, h.Ejected())
 		}
 	})
-	inBothVersions(t, cfg, func(f *farm, h *Host) {
-		f.opens(200*time.Millisecond, false)
+	withBothHTTPVersions(t, cfg, func(f *fakeNode, h *Host) {
+		f.setTunnelBehavior(200*time.Millisecond, false)
 		ctx, cancel := context.WithCancel(context.Background())
 		time.AfterFunc(time.Millisecond, cancel)
-		_, err := f.c.Lease(ctx, &PickContext{}, message.HTTP11, nil)
+		_, err := f.cluster.Lease(ctx, &PickContext{}, message.HTTP11, nil)
 		if time.Sleep(time.Second); err == nil || h.Ejected() || h.Stats.ConnectTotal.Load() != 0 {
 			f.t.Errorf("given up: %v, ejected %v, %d connections", err, h.Ejected(), h.Stats.ConnectTotal.Load())
 		}
@@ -210,13 +210,13 @@ func TestLeasesOfOurOwn(t *testing.T) {
 }
 
 // Requests and connections of the proxy's own move on from a silent endpoint, which is no failure of its.
-func TestOurOwnMoveOn(t *testing.T) {
+func TestProxyRequestsSkipUnreachableHost(t *testing.T) {
 	for name, reach := range map[string]func(*Cluster) error{
 		"a request": func(c *Cluster) error {
 			l, err := c.Lease(context.Background(), &PickContext{}, message.HTTP11, nil)
 			if err == nil {
 				l.Release()
-				l.Host.End()
+				l.Host.EndRequest()
 			}
 			return err
 		},
@@ -228,17 +228,17 @@ func TestOurOwnMoveOn(t *testing.T) {
 			return err
 		},
 	} {
-		ejects := detection()
+		ejects := testOutlierConfig()
 		ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-		mesh(t, &compiled.Cluster{LB: compiled.LB{Policy: compiled.RoundRobin}, Outlier: ejects}, func(p *pods, c *Cluster) {
+		withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.RoundRobin}, Outlier: ejects}, func(p *fakePods, c *Cluster) {
 			for _, h := range c.Hosts()[1:] {
-				p.set(h, dead)
+				p.setMode(h, podDead)
 			}
 			if err := reach(c); err != nil || c.Stats.RequestsActive.Load() != 0 || c.Stats.Ejections.Load() != 0 || !c.Hosts()[1].Avoided() {
 				t.Errorf("%s: %v, %d active, %d ejected", name, err, c.Stats.RequestsActive.Load(), c.Stats.Ejections.Load())
 			}
 			start := time.Now()
-			if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrSilent) || time.Since(start) > 0 {
+			if _, err := c.Hosts()[1].Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) || time.Since(start) > 0 {
 				t.Errorf("%s to who is known to be silent: %v after %v", name, err, time.Since(start))
 			}
 		})
@@ -246,7 +246,7 @@ func TestOurOwnMoveOn(t *testing.T) {
 }
 
 // Several addresses share the time that there is, so that one that is silent leaves some for the others.
-func TestAddressesInTurn(t *testing.T) {
+func TestDialSplitsTimeoutAmongAddresses(t *testing.T) {
 	for _, c := range []struct {
 		addresses string
 		chosen    bool
@@ -260,7 +260,7 @@ func TestAddressesInTurn(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			start := time.Now()
 			var seen []string
-			m := NewManager(Options{Reach: Reach{Own: []netip.Addr{netip.MustParseAddr("192.0.2.9")}}, Dialer: dials(func(ctx context.Context, address string) (net.Conn, error) {
+			m := NewManager(Options{DialPolicy: DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("192.0.2.9")}}, Dialer: dialerFunc(func(ctx context.Context, address string) (net.Conn, error) {
 				seen = append(seen, fmt.Sprint(address, " at ", time.Since(start)))
 				switch address {
 				case "good":
@@ -275,7 +275,7 @@ func TestAddressesInTurn(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
 			defer cancel()
 			all := strings.Fields(c.addresses)
-			_, err := m.dial(ctx, &compiled.Hop{Dial: all[0], Also: all[1:], Chosen: c.chosen})
+			_, err := m.dialHop(ctx, &compiled.Hop{Dial: all[0], FallbackAddrs: all[1:], ClientChosen: c.chosen})
 			if got := fmt.Sprint(strings.Join(seen, ", "), ": ", err); !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s, want %s", got, c.want)
 			}
@@ -284,30 +284,30 @@ func TestAddressesInTurn(t *testing.T) {
 }
 
 // Who waits for a connection gets it the moment that it is free, first come, first served.
-func TestQueueForAConnection(t *testing.T) {
+func TestPendingRequestsAreServedInOrder(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
-		onFarm(t, compiled.Cluster{MaxRequests: reuses, Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3}}, func(f *farm, h *Host) {
-			first := f.lease(h, nil)
+		withFakeNode(t, compiled.Cluster{MaxRequests: reuses, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3}}, func(f *fakeNode, h *Host) {
+			first := f.acquireLease(h, nil)
 			served := make(chan string, 3)
 			for i := range 3 {
 				go func() {
 					l, err := h.Acquire(context.Background(), message.HTTP11, nil)
-					served <- fmt.Sprint(i, " at ", time.Since(f.began), " ", err)
+					served <- fmt.Sprint(i, " at ", time.Since(f.startTime), " ", err)
 					if time.Sleep(time.Millisecond); err == nil {
-						use(&l, "/")
+						sendAndRelease(&l, "/")
 					}
 				}()
 				synctest.Wait()
 			}
-			use(first, "/")
+			sendAndRelease(first, "/")
 			time.Sleep(time.Second)
-			if got := []string{<-served, <-served, <-served}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) || len(f.c.queue.waiting) > 0 {
-				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.c.queue.waiting))
+			if got := []string{<-served, <-served, <-served}; !slices.Equal(got, []string{"0 at 0s <nil>", "1 at 1ms <nil>", "2 at 2ms <nil>"}) || len(f.cluster.pending.waiters) > 0 {
+				f.t.Errorf("%s: %q, %d still wait", name, got, len(f.cluster.pending.waiters))
 			}
 		})
 	}
-	onFarm(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1}}, func(f *farm, h *Host) {
-		defer f.lease(h, nil).Release()
+	withFakeNode(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1}}, func(f *fakeNode, h *Host) {
+		defer f.acquireLease(h, nil).Release()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
 		_, err := h.Acquire(ctx, message.HTTP11, nil)
@@ -318,19 +318,19 @@ func TestQueueForAConnection(t *testing.T) {
 }
 
 // What becomes free at a host is told to who waits for that host, else to the first; and to nobody twice.
-func TestWhoIsWoken(t *testing.T) {
+func TestPendingQueueWakeOrder(t *testing.T) {
 	a, b, other := &Host{}, &Host{}, &Host{}
-	q := &queue{}
+	q := &pendingQueue{}
 	for _, h := range []*Host{a, a, b, b, a} {
-		q.waiting = append(q.waiting, &waiter{host: h, ready: make(chan struct{}, 1)})
+		q.waiters = append(q.waiters, &pendingRequest{host: h, ready: make(chan struct{}, 1)})
 	}
 	for _, step := range []struct {
 		free *Host
 		want string
 	}{{b, "00100"}, {other, "10100"}, {b, "10110"}, {b, "11110"}, {a, "11111"}, {a, "11111"}} {
-		q.wake(step.free)
+		q.wakeOne(step.free)
 		got := ""
-		for _, w := range q.waiting {
+		for _, w := range q.waiters {
 			got += fmt.Sprint(len(w.ready))
 		}
 		if got != step.want {
@@ -340,11 +340,11 @@ func TestWhoIsWoken(t *testing.T) {
 }
 
 // Sessions and requests are counted at their host and in its cluster, and so is the connection that a host may have beyond the limit.
-func TestCounters(t *testing.T) {
-	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{pod(1), pod(2)}, Limits: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *farm, h *Host) {
+func TestHostAndClusterCounters(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{podEndpoint(1), podEndpoint(2)}, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *fakeNode, h *Host) {
 		want := func(h *Host, when, counts string) {
 			f.t.Helper()
-			c := &f.c.Stats
+			c := &f.cluster.Stats
 			if got := fmt.Sprintf("host: requests %d of %d, connections %d of %d; cluster: requests %d of %d, connections %d of %d",
 				h.Active(), h.Stats.RequestsTotal.Load(), h.Stats.ConnectActive.Load(), h.Stats.ConnectTotal.Load(),
 				c.RequestsActive.Load(), c.RequestsTotal.Load(), c.ConnectionsActive.Load(), c.ConnectionsTotal.Load()); got != counts {
@@ -353,20 +353,20 @@ func TestCounters(t *testing.T) {
 		}
 		h.TryBeginSession()
 		want(h, "a session", "host: requests 1 of 1, connections 1 of 1; cluster: requests 1 of 1, connections 1 of 1")
-		other := f.c.Hosts()[1]
-		l := f.lease(other, nil)
+		other := f.cluster.Hosts()[1]
+		l := f.acquireLease(other, nil)
 		want(other, "another host's first", "host: requests 0 of 0, connections 1 of 1; cluster: requests 1 of 1, connections 2 of 2")
 		l.Release()
 		h.EndSession()
 		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")
 	})
-	_, c := single(t, &compiled.Cluster{Limits: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}}})
-	if c.TryRetry() {
+	_, c := newSingleCluster(t, &compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}}})
+	if c.TryBeginRetry() {
 		t.Error("a retry without any request")
 	}
 	c.Stats.RequestsActive.Add(60)
 	c.Stats.PendingActive.Add(40)
-	for c.TryRetry() {
+	for c.TryBeginRetry() {
 	}
 	if n := c.Stats.RetriesActive.Load(); n != 100 {
 		t.Errorf("%d retries for 60 requests and 40 that wait", n)

@@ -7,14 +7,14 @@ import (
 )
 
 // A server that a filter names by its address is followed in DNS while somebody asks it, and forgotten some minutes after.
-func TestDirect(t *testing.T) {
+func TestDirectClusterLifetime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newZone(map[string][]string{"opa": {"192.0.2.1"}})
+		z := newFakeResolver(map[string][]string{"opa": {"192.0.2.1"}})
 		m := NewManager(Options{Resolver: z})
 		defer m.Close()
 		pick := func(want string) *Cluster {
 			t.Helper()
-			c := m.Direct("opa:9191", Target{"opa", 9191})
+			c := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191})
 			if h, err := c.Pick(&PickContext{}); err != nil || h.Key != want {
 				t.Fatalf("%v, %v; want %s", h, err, want)
 			}
@@ -24,17 +24,17 @@ func TestDirect(t *testing.T) {
 			synctest.Wait()
 			z.mu.Lock()
 			defer z.mu.Unlock()
-			return z.asked["opa"]
+			return z.lookupCounts["opa"]
 		}
 		first := pick("192.0.2.1:9191")
 		z.set("opa", "192.0.2.2")
 		for range 3 {
-			time.Sleep(forgetDirect - time.Minute)
+			time.Sleep(directClusterTTL - time.Minute)
 			if pick("192.0.2.2:9191") != first {
 				t.Fatal("it was forgotten while it was in use")
 			}
 		}
-		time.Sleep(forgetDirect + time.Minute)
+		time.Sleep(directClusterTTL + time.Minute)
 		before := lookups()
 		time.Sleep(time.Hour)
 		if n := lookups() - before; n > 0 {
@@ -44,7 +44,7 @@ func TestDirect(t *testing.T) {
 
 		m.Close()
 		before = lookups()
-		_, err := m.Direct("opa:9191", Target{"opa", 9191}).Pick(&PickContext{})
+		_, err := m.DirectCluster("opa:9191", DirectTarget{"opa", 9191}).Pick(&PickContext{})
 		time.Sleep(time.Hour)
 		if n := lookups() - before; err == nil || n > 0 {
 			t.Errorf("after Close: %d look-ups, %v", n, err)

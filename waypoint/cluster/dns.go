@@ -18,86 +18,86 @@ import (
 )
 
 // defaultRefresh is Envoy's dns_refresh_rate. It is also the pause after a failure, when the last answer stays in force.
-const defaultRefresh = 5 * time.Second
+const defaultDNSRefresh = 5 * time.Second
 
 // lookupTimeout bounds one look-up: the usual two tries of five seconds, and a moment more. A server that leaves the question for IPv6 without an answer uses up
 // both, and the IPv4 addresses count all the same.
-const lookupTimeout = 11 * time.Second
+const dnsLookupTimeout = 11 * time.Second
 
 // resolution keeps the endpoints of a DNS cluster up to date: each of its names is followed by a goroutine of its own, so that one that
 // can't be resolved holds up no other. STRICT_DNS and LOGICAL_DNS differ in Envoy in how many of the addresses are used; ours uses all
 // of them for both, which spreads load where Envoy's LOGICAL_DNS sends it to the first.
-type resolution struct {
+type dnsRefresher struct {
 	cfg    *compiled.DNS
 	cancel context.CancelFunc
 	// first is closed when each name has been looked up once, or the resolution has ended.
-	first <-chan struct{}
+	firstLookupDone <-chan struct{}
 
-	answers [][]*compiled.Endpoint // by name; under Cluster.mu
+	endpointsByName [][]*compiled.Endpoint // by name; under Cluster.mu
 }
 
-func startResolution(c *Cluster, cfg *compiled.DNS) *resolution {
+func startDNSRefresher(c *Cluster, cfg *compiled.DNS) *dnsRefresher {
 	ctx, cancel := context.WithCancel(context.Background())
 	first := make(chan struct{})
-	r := &resolution{cfg: cfg, cancel: cancel, first: first, answers: make([][]*compiled.Endpoint, len(cfg.Names))}
-	var looked sync.WaitGroup
-	looked.Add(len(cfg.Names))
+	r := &dnsRefresher{cfg: cfg, cancel: cancel, firstLookupDone: first, endpointsByName: make([][]*compiled.Endpoint, len(cfg.Names))}
+	var firstLookup sync.WaitGroup
+	firstLookup.Add(len(cfg.Names))
 	for i := range cfg.Names {
-		go r.follow(ctx, c, i, sync.OnceFunc(looked.Done))
+		go r.refreshLoop(ctx, c, i, sync.OnceFunc(firstLookup.Done))
 	}
 	go func() {
-		looked.Wait()
+		firstLookup.Wait()
 		close(first)
 	}()
 	return r
 }
 
-func (r *resolution) same(cfg *compiled.DNS) bool {
+func (r *dnsRefresher) hasConfig(cfg *compiled.DNS) bool {
 	return r.cfg == cfg || reflect.DeepEqual(r.cfg, cfg)
 }
 
-func (r *resolution) stop() {
+func (r *dnsRefresher) stop() {
 	if r != nil {
 		r.cancel()
 	}
 }
 
 // follow looks name i up, again and again. looked is called after the first time.
-func (r *resolution) follow(ctx context.Context, c *Cluster, i int, looked func()) {
-	defer looked()
+func (r *dnsRefresher) refreshLoop(ctx context.Context, c *Cluster, i int, firstLookup func()) {
+	defer firstLookup()
 	n := &r.cfg.Names[i]
 	for {
-		addrs, ttl, err := lookup(ctx, c.m.opts.Resolver, r.cfg.Family, n.Host, lookupTimeout)
+		addrs, ttl, err := lookupAddrs(ctx, c.manager.opts.Resolver, r.cfg.Family, n.Host, dnsLookupTimeout)
 		if ctx.Err() != nil {
 			return
 		}
 		switch {
 		case len(addrs) > 0:
-			r.publish(c, i, resolved(n, addrs))
-		case !r.cfg.KeepsLast && (err == nil || gone(err)):
-			c.m.opts.Logger.Warn("DNS name no longer resolves to any address", "cluster", c.Name, "name", n.Host)
-			r.publish(c, i, nil)
+			r.publishEndpoints(c, i, endpointsForAddrs(n, addrs))
+		case !r.cfg.KeepLastAddresses && (err == nil || isNameNotFound(err)):
+			c.manager.opts.Logger.Warn("DNS name no longer resolves to any address", "cluster", c.Name, "name", n.Host)
+			r.publishEndpoints(c, i, nil)
 		default:
-			c.m.opts.Logger.Warn("DNS lookup failed; keeping the previous addresses", "cluster", c.Name, "name", n.Host, "error", err)
+			c.manager.opts.Logger.Warn("DNS lookup failed; keeping the previous addresses", "cluster", c.Name, "name", n.Host, "error", err)
 		}
-		looked()
+		firstLookup()
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(r.pause(ttl)):
+		case <-time.After(r.refreshDelay(ttl)):
 		}
 	}
 }
 
 // gone tells whether name servers have said that a name has no addresses. Everything else that fails says nothing of the name.
-func gone(err error) bool {
+func isNameNotFound(err error) bool {
 	e, ok := errors.AsType[*net.DNSError](err)
 	return ok && e.IsNotFound
 }
 
 // pause is the time until a name is looked up again.
-func (r *resolution) pause(ttl time.Duration) time.Duration {
-	pause := cmp.Or(r.cfg.RefreshRate, defaultRefresh)
+func (r *dnsRefresher) refreshDelay(ttl time.Duration) time.Duration {
+	pause := cmp.Or(r.cfg.RefreshRate, defaultDNSRefresh)
 	if r.cfg.RespectTTL && ttl > 0 {
 		pause = ttl
 	}
@@ -107,18 +107,18 @@ func (r *resolution) pause(ttl time.Duration) time.Duration {
 	return pause
 }
 
-func (r *resolution) publish(c *Cluster, i int, eps []*compiled.Endpoint) {
+func (r *dnsRefresher) publishEndpoints(c *Cluster, i int, eps []*compiled.Endpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dns == r && !slices.EqualFunc(r.answers[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
-		r.answers[i] = eps
-		c.setLocked(c.Config(), slices.Concat(r.answers...))
+	if c.dns == r && !slices.EqualFunc(r.endpointsByName[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
+		r.endpointsByName[i] = eps
+		c.setEndpointsLocked(c.Config(), slices.Concat(r.endpointsByName...))
 	}
 }
 
 // awaitNames waits for the first answers of a DNS cluster that is new, and tells whether it had to: a request must not fail because its
 // cluster came with the last push.
-func (c *Cluster) awaitNames() bool {
+func (c *Cluster) waitForFirstLookup() bool {
 	c.mu.Lock()
 	r := c.dns
 	c.mu.Unlock()
@@ -126,19 +126,19 @@ func (c *Cluster) awaitNames() bool {
 		return false
 	}
 	select {
-	case <-r.first:
+	case <-r.firstLookupDone:
 		return false
 	default:
 	}
 	select {
-	case <-r.first:
+	case <-r.firstLookupDone:
 	case <-time.After(c.ConnectTimeout()):
 	}
 	return true
 }
 
 // lookup returns the addresses of a name that the family wants, and their TTL.
-func lookup(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration) ([]netip.Addr, time.Duration, error) {
+func lookupAddrs(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration) ([]netip.Addr, time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	network := "ip"
@@ -167,14 +167,14 @@ func lookup(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLooku
 	return slices.Compact(addrs), ttl, nil
 }
 
-func resolved(n *compiled.DNSName, addrs []netip.Addr) []*compiled.Endpoint {
+func endpointsForAddrs(n *compiled.DNSName, addrs []netip.Addr) []*compiled.Endpoint {
 	eps := make([]*compiled.Endpoint, 0, len(addrs))
 	for _, a := range addrs {
 		ep := n.Template
 		ep.Address = netip.AddrPortFrom(a, n.Port)
-		ep.Display = ep.Address.String()
-		ep.Key = ep.Display
-		ep.Hops = append([]compiled.Hop{{Dial: ep.Display}}, n.Template.Hops...)
+		ep.DisplayName = ep.Address.String()
+		ep.Key = ep.DisplayName
+		ep.Hops = append([]compiled.Hop{{Dial: ep.DisplayName}}, n.Template.Hops...)
 		eps = append(eps, &ep)
 	}
 	return eps

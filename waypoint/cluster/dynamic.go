@@ -31,33 +31,33 @@ func (e *NameError) Unwrap() error { return e.Err }
 //
 // Clients make names up. There are at most MaxNames: a new one takes the place of that which was used last the longest time ago, so that
 // made-up names do not lock out real ones. Envoy refuses new names until old ones have been idle for five minutes.
-type names struct {
+type dnsCache struct {
 	cluster *Cluster
-	cfg     *compiled.Dynamic
+	cfg     *compiled.DynamicDNS
 
-	mu      sync.Mutex
-	all     map[string]*name // by "host:port"
-	waiting int
-	closed  bool
+	mu              sync.Mutex
+	entries         map[string]*dnsCacheEntry // by "host:port"
+	pendingRequests int
+	closed          bool
 }
 
-type name struct {
+type dnsCacheEntry struct {
 	*Host
-	host string
-	port uint16
+	hostname string
+	port     uint16
 
-	looking chan struct{} // closed when the look-up that is under way has ended; nil: none is
-	known   bool          // there are addresses
-	err     error         // of the last look-up
-	until   time.Time     // for as long as its outcome holds
-	used    time.Time
+	lookupDone chan struct{} // closed when the look-up that is under way has ended; nil: none is
+	resolved   bool          // there are addresses
+	err        error         // of the last look-up
+	expiresAt  time.Time     // for as long as its outcome holds
+	lastPicked time.Time
 }
 
 // pick returns the endpoint for an authority, which may have a port. port is for one that has none; 0: that of the configuration.
-func (n *names) pick(authority string, port uint16) (*Host, error) {
+func (n *dnsCache) pick(authority string, port uint16) (*Host, error) {
 	host, text := splitAuthority(authority)
 	host = strings.TrimSuffix(host, ".")
-	port = cmp.Or(port, n.cfg.Port)
+	port = cmp.Or(port, n.cfg.DefaultPort)
 	if text != "" {
 		p, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || p == 0 {
@@ -65,42 +65,42 @@ func (n *names) pick(authority string, port uint16) (*Host, error) {
 		}
 		port = uint16(p)
 	}
-	if !under(n.cfg.Under, host) {
-		return nil, &NameError{Name: host, Err: fmt.Errorf("does not match %s", n.cfg.Under)}
+	if !matchesWildcard(n.cfg.HostWildcard, host) {
+		return nil, &NameError{Name: host, Err: fmt.Errorf("does not match %s", n.cfg.HostWildcard)}
 	}
 	now := time.Now()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	e, err := n.entry(host, port)
+	e, err := n.entryLocked(host, port)
 	if err != nil {
 		return nil, err
 	}
-	e.used = now
-	if now.Before(e.until) {
-		return e.outcome()
+	e.lastPicked = now
+	if now.Before(e.expiresAt) {
+		return e.hostOrError()
 	}
-	if e.looking == nil {
-		e.looking = make(chan struct{})
-		go n.look(e)
+	if e.lookupDone == nil {
+		e.lookupDone = make(chan struct{})
+		go n.resolveEntry(e)
 	}
-	if e.known && now.Before(e.until.Add(n.cfg.MinRefresh)) {
-		return e.outcome()
+	if e.resolved && now.Before(e.expiresAt.Add(n.cfg.MinRefresh)) {
+		return e.hostOrError()
 	}
-	if n.waiting >= n.cfg.MaxWaiting {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.waiting)}
+	if n.pendingRequests >= n.cfg.MaxPendingRequests {
+		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.pendingRequests)}
 	}
-	looked := e.looking
-	n.waiting++
+	done := e.lookupDone
+	n.pendingRequests++
 	n.mu.Unlock()
-	<-looked // for no longer than cfg.Timeout
+	<-done // for no longer than cfg.Timeout
 	n.mu.Lock()
-	n.waiting--
-	return e.outcome()
+	n.pendingRequests--
+	return e.hostOrError()
 }
 
-func (e *name) outcome() (*Host, error) {
-	if !e.known {
-		return nil, &NameError{Name: e.host, Err: e.err}
+func (e *dnsCacheEntry) hostOrError() (*Host, error) {
+	if !e.resolved {
+		return nil, &NameError{Name: e.hostname, Err: e.err}
 	}
 	if e.Ejected() {
 		e.cluster.Stats.NoneHealthy.Add(1)
@@ -110,20 +110,20 @@ func (e *name) outcome() (*Host, error) {
 }
 
 // contains reports whether h is the host of a cached name.
-func (n *names) contains(h *Host) bool {
+func (n *dnsCache) contains(h *Host) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	e := n.all[h.Key]
+	e := n.entries[h.Key]
 	return e != nil && e.Host == h
 }
 
 // hosts returns the hosts of all names that have been resolved.
-func (n *names) hosts() []*Host {
+func (n *dnsCache) hosts() []*Host {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	hosts := make([]*Host, 0, len(n.all))
-	for _, e := range n.all {
-		if e.known {
+	hosts := make([]*Host, 0, len(n.entries))
+	for _, e := range n.entries {
+		if e.resolved {
 			hosts = append(hosts, e.Host)
 		}
 	}
@@ -131,89 +131,89 @@ func (n *names) hosts() []*Host {
 }
 
 // entry finds or makes the entry of a name, under the lock.
-func (n *names) entry(host string, port uint16) (*name, error) {
+func (n *dnsCache) entryLocked(host string, port uint16) (*dnsCacheEntry, error) {
 	key := host + ":" + strconv.Itoa(int(port))
-	if e := n.all[key]; e != nil {
+	if e := n.entries[key]; e != nil {
 		return e, nil
 	}
-	if len(n.all) >= n.cfg.MaxNames && !n.forgetOldest() {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.all))}
+	if len(n.entries) >= n.cfg.MaxNames && !n.evictOldestLocked() {
+		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.entries))}
 	}
-	e := &name{Host: &Host{cluster: n.cluster, Key: key, born: time.Now()}, host: key[:len(host)], port: port}
-	n.all[key] = e
+	e := &dnsCacheEntry{Host: &Host{cluster: n.cluster, Key: key, createdAt: time.Now()}, hostname: key[:len(host)], port: port}
+	n.entries[key] = e
 	return e, nil
 }
 
 // forgetOldest makes room for a name, under the lock. Names that have requests stay.
-func (n *names) forgetOldest() bool {
-	var oldest *name
-	for _, e := range n.all {
-		if e.looking == nil && e.Active() == 0 && (oldest == nil || e.used.Before(oldest.used)) {
+func (n *dnsCache) evictOldestLocked() bool {
+	var oldest *dnsCacheEntry
+	for _, e := range n.entries {
+		if e.lookupDone == nil && e.Active() == 0 && (oldest == nil || e.lastPicked.Before(oldest.lastPicked)) {
 			oldest = e
 		}
 	}
 	if oldest == nil {
 		return false
 	}
-	n.forget(oldest)
+	n.evictLocked(oldest)
 	return true
 }
 
-func (n *names) forget(e *name) {
-	delete(n.all, e.Key)
+func (n *dnsCache) evictLocked(e *dnsCacheEntry) {
+	delete(n.entries, e.Key)
 	go e.close() // takes the host's lock
 }
 
 // look looks a name up, and tells those who wait.
-func (n *names) look(e *name) {
+func (n *dnsCache) resolveEntry(e *dnsCacheEntry) {
 	var addrs []netip.Addr
 	var ttl time.Duration
-	ip, err := netip.ParseAddr(e.host)
+	ip, err := netip.ParseAddr(e.hostname)
 	if err == nil {
 		addrs = []netip.Addr{ip.Unmap()}
 	} else {
 		// Absolute: a name that a client chose is not looked for in the search list of this pod.
-		addrs, ttl, err = lookup(context.Background(), n.cluster.m.opts.Resolver, n.cfg.Family, e.host+".", n.cfg.Timeout)
+		addrs, ttl, err = lookupAddrs(context.Background(), n.cluster.manager.opts.Resolver, n.cfg.Family, e.hostname+".", n.cfg.Timeout)
 	}
 	if err == nil && len(addrs) == 0 {
 		err = errors.New("DNS returned no addresses")
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	hold := n.cfg.Refresh
+	validFor := n.cfg.Refresh
 	if err == nil {
-		e.setEndpoint(n.endpoint(e, addrs), false)
-		e.known = true
+		e.setEndpoint(n.newEndpoint(e, addrs), false)
+		e.resolved = true
 		if ttl > 0 {
-			hold = max(ttl, n.cfg.MinRefresh)
+			validFor = max(ttl, n.cfg.MinRefresh)
 		}
 	} // else the last addresses stay in force, as in Envoy
-	e.err, e.until = err, time.Now().Add(hold)
-	close(e.looking)
-	e.looking = nil
+	e.err, e.expiresAt = err, time.Now().Add(validFor)
+	close(e.lookupDone)
+	e.lookupDone = nil
 	if n.closed {
 		go e.close()
 	}
 }
 
-func (n *names) endpoint(e *name, addrs []netip.Addr) *compiled.Endpoint {
-	dial := compiled.Hop{Chosen: true}
+func (n *dnsCache) newEndpoint(e *dnsCacheEntry, addrs []netip.Addr) *compiled.Endpoint {
+	dial := compiled.Hop{ClientChosen: true}
 	for i, a := range addrs {
 		address := netip.AddrPortFrom(a, e.port).String()
 		if i == 0 {
 			dial.Dial = address
 		} else {
-			dial.Also = append(dial.Also, address)
+			dial.FallbackAddrs = append(dial.FallbackAddrs, address)
 		}
 	}
 	return &compiled.Endpoint{
-		Key: e.Key, Display: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1, Hostname: e.host,
+		Key: e.Key, DisplayName: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1, Hostname: e.hostname,
 		Hops: append([]compiled.Hop{dial}, n.cfg.Hops...),
 	}
 }
 
 // under tells whether a wildcard such as "*.example.com" has a name in it.
-func under(wildcard, host string) bool {
+func matchesWildcard(wildcard, host string) bool {
 	suffix, ok := strings.CutPrefix(strings.ToLower(wildcard), "*")
 	switch {
 	case host == "":
@@ -225,24 +225,24 @@ func under(wildcard, host string) bool {
 }
 
 // sweep closes idle connections, and forgets names that nobody has asked for.
-func (n *names) sweep(now time.Time, interval time.Duration) {
+func (n *dnsCache) sweep(now time.Time, interval time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	for _, e := range n.all {
-		if e.looking == nil && e.Active() == 0 && now.Sub(e.used) > n.cfg.Forget {
-			n.forget(e)
-		} else if e.known {
+	for _, e := range n.entries {
+		if e.lookupDone == nil && e.Active() == 0 && now.Sub(e.lastPicked) > n.cfg.HostTTL {
+			n.evictLocked(e)
+		} else if e.resolved {
 			e.Host.sweep(now, interval)
 		}
 	}
 }
 
-func (n *names) close(tightened bool) {
+func (n *dnsCache) close(tightened bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.closed = true
-	for _, e := range n.all {
-		if e.known {
+	for _, e := range n.entries {
+		if e.resolved {
 			e.Host.retire(tightened)
 		}
 	}

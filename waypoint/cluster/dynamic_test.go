@@ -15,20 +15,20 @@ import (
 )
 
 // zone is a Resolver that knows names, and counts what it is asked.
-type zone struct {
-	mu    sync.Mutex
-	names map[string][]string
-	ttl   time.Duration
-	asked map[string]int
-	slow  chan struct{} // not nil: answers wait for it
-	fails error         // not nil: no name is answered
+type fakeResolver struct {
+	mu           sync.Mutex
+	names        map[string][]string
+	ttl          time.Duration
+	lookupCounts map[string]int
+	gate         chan struct{} // not nil: answers wait for it
+	err          error         // not nil: no name is answered
 }
 
-func (z *zone) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
+func (z *fakeResolver) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.Duration, error) {
 	z.mu.Lock()
 	host = strings.TrimSuffix(host, ".")
-	z.asked[host]++
-	slow, list, ttl, fails := z.slow, z.names[host], z.ttl, z.fails
+	z.lookupCounts[host]++
+	slow, list, ttl, fails := z.gate, z.names[host], z.ttl, z.err
 	z.mu.Unlock()
 	if slow != nil {
 		select {
@@ -50,48 +50,48 @@ func (z *zone) Lookup(ctx context.Context, _, host string) ([]netip.Addr, time.D
 	return addrs, ttl, nil
 }
 
-func (z *zone) set(host string, addrs ...string) {
+func (z *fakeResolver) set(host string, addrs ...string) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
 	z.names[host] = addrs
 }
 
-func (z *zone) fail(err error) {
+func (z *fakeResolver) setError(err error) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	z.fails = err
+	z.err = err
 }
 
-func (z *zone) count(host string) int {
+func (z *fakeResolver) lookupCount(host string) int {
 	z.mu.Lock()
 	defer z.mu.Unlock()
-	return z.asked[host]
+	return z.lookupCounts[host]
 }
 
-func newZone(names map[string][]string) *zone {
-	return &zone{names: names, asked: map[string]int{}, ttl: time.Hour}
+func newFakeResolver(names map[string][]string) *fakeResolver {
+	return &fakeResolver{names: names, lookupCounts: map[string]int{}, ttl: time.Hour}
 }
 
 // wild is a cluster for *.example.com with limits that a test can reach.
-func wild(t *testing.T, z *zone, o Options, change func(*compiled.Dynamic)) *Cluster {
+func newWildcardCluster(t *testing.T, z *fakeResolver, o Options, change func(*compiled.DynamicDNS)) *Cluster {
 	t.Helper()
 	o.Resolver = z
 	m := NewManager(o)
 	t.Cleanup(m.Close)
-	d := &compiled.Dynamic{Under: "*.example.com", Port: 80, Refresh: time.Hour, MinRefresh: time.Millisecond, Timeout: time.Second,
-		Forget: time.Hour, MaxNames: 3, MaxWaiting: 2}
+	d := &compiled.DynamicDNS{HostWildcard: "*.example.com", DefaultPort: 80, Refresh: time.Hour, MinRefresh: time.Millisecond, Timeout: time.Second,
+		HostTTL: time.Hour, MaxNames: 3, MaxPendingRequests: 2}
 	if change != nil {
 		change(d)
 	}
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Dynamic: d,
-		Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited}}}})
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", DynamicDNS: d,
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited}}}})
 	return m.Get("c")
 }
 
 // Where the authority of a request leads.
-func TestNamesThatClientsChoose(t *testing.T) {
-	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"}})
-	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.MaxNames = 100 })
+func TestDynamicDNSResolvesAuthority(t *testing.T) {
+	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"}})
+	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.MaxNames = 100 })
 	for authority, want := range map[string]string{
 		"a.example.com":       "198.51.100.1:80 and [198.51.100.2:80]",
 		"A.Example.com.":      "198.51.100.1:80 and [198.51.100.2:80]",
@@ -105,32 +105,32 @@ func TestNamesThatClientsChoose(t *testing.T) {
 		"":                    `name "": does not match *.example.com`,
 	} {
 		got := ""
-		h, err := c.Pick(&PickContext{Name: authority})
+		h, err := c.Pick(&PickContext{DynamicHost: authority})
 		if err != nil {
 			got = err.Error()
 		} else {
-			got = fmt.Sprintf("%s and %v", h.Endpoint().Hops[0].Dial, h.Endpoint().Hops[0].Also)
+			got = fmt.Sprintf("%s and %v", h.Endpoint().Hops[0].Dial, h.Endpoint().Hops[0].FallbackAddrs)
 		}
 		if got != want {
 			t.Errorf("%q leads to %s, want %s", authority, got, want)
 		}
 	}
-	if n := z.count("a.example.com"); n != 2 { // one for each port
+	if n := z.lookupCount("a.example.com"); n != 2 { // one for each port
 		t.Errorf("a name was looked up %d times while its answer held", n)
 	}
-	if n := z.count("example.org"); n != 0 {
+	if n := z.lookupCount("example.org"); n != 0 {
 		t.Error("a name outside of the wildcard was looked up")
 	}
 }
 
 // An answer holds for its TTL, a failure for the refresh rate; what is known stays when a later look-up fails.
-func TestAnswersExpire(t *testing.T) {
-	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
+func TestDNSCacheEntriesExpire(t *testing.T) {
+	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.ttl = 20 * time.Millisecond
-	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.Refresh = 20 * time.Millisecond })
+	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Refresh = 20 * time.Millisecond })
 	dial := func(name string) string {
 		time.Sleep(40 * time.Millisecond)
-		h, err := c.Pick(&PickContext{Name: name})
+		h, err := c.Pick(&PickContext{DynamicHost: name})
 		if err != nil {
 			return "nowhere"
 		}
@@ -159,72 +159,72 @@ func TestAnswersExpire(t *testing.T) {
 }
 
 // Made-up names take no more memory than max_hosts, and do not keep real ones out; a name that has a request stays.
-func TestMadeUpNames(t *testing.T) {
-	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
-	c := wild(t, z, Options{}, nil)
-	busy, err := c.Pick(&PickContext{Name: "a.example.com"})
+func TestBogusNamesDoNotLockOutRealOnes(t *testing.T) {
+	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}, "b.example.com": {"198.51.100.2"}})
+	c := newWildcardCluster(t, z, Options{}, nil)
+	busy, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	busy.Begin()
+	busy.BeginRequest()
 	for i := range 50 {
-		if _, err := c.Pick(&PickContext{Name: fmt.Sprintf("x%d.example.com", i)}); err == nil {
+		if _, err := c.Pick(&PickContext{DynamicHost: fmt.Sprintf("x%d.example.com", i)}); err == nil {
 			t.Fatal("a name that nobody has led somewhere")
 		}
 	}
-	if n := len(c.view.Load().names.all); n > 3 {
+	if n := len(c.snapshot.Load().dnsCache.entries); n > 3 {
 		t.Errorf("%d names are remembered", n)
 	}
-	if h, err := c.Pick(&PickContext{Name: "a.example.com"}); h != busy || err != nil {
+	if h, err := c.Pick(&PickContext{DynamicHost: "a.example.com"}); h != busy || err != nil {
 		t.Errorf("the name in use has gone: %v", err)
 	}
-	if _, err := c.Pick(&PickContext{Name: "b.example.com"}); err != nil {
+	if _, err := c.Pick(&PickContext{DynamicHost: "b.example.com"}); err != nil {
 		t.Errorf("a real name is locked out: %v", err)
 	}
 }
 
 // Requests for one name wait for one look-up, and no more of them than the circuit breaker allows.
-func TestWaitingForNames(t *testing.T) {
-	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
-	z.slow = make(chan struct{})
-	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.Timeout = time.Minute })
+func TestPendingLookupsAreSharedAndLimited(t *testing.T) {
+	z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+	z.gate = make(chan struct{})
+	c := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) { d.Timeout = time.Minute })
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {
-			_, err := c.Pick(&PickContext{Name: "a.example.com"})
+			_, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
 			done <- err
 		}()
 	}
-	n := c.view.Load().names
+	n := c.snapshot.Load().dnsCache
 	for waiting := 0; waiting < 2; time.Sleep(time.Millisecond) {
 		n.mu.Lock()
-		waiting = n.waiting
+		waiting = n.pendingRequests
 		n.mu.Unlock()
 	}
 	var ne *NameError
-	if _, err := c.Pick(&PickContext{Name: "a.example.com"}); !errors.As(err, &ne) || !ne.Overflow {
+	if _, err := c.Pick(&PickContext{DynamicHost: "a.example.com"}); !errors.As(err, &ne) || !ne.Overflow {
 		t.Errorf("the third one: %v", err)
 	}
-	close(z.slow)
+	close(z.gate)
 	for range 2 {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 	}
-	if z.count("a.example.com") != 1 {
-		t.Errorf("%d look-ups", z.count("a.example.com"))
+	if z.lookupCount("a.example.com") != 1 {
+		t.Errorf("%d look-ups", z.lookupCount("a.example.com"))
 	}
 }
 
 // dialled notes what would have been dialled, and reaches only good.
-type dialled struct {
-	good string
-	seen []string
+type recordingDialer struct {
+	reachable string
+	dialed    []string
 }
 
-func (d *dialled) DialContext(_ context.Context, _, address string) (net.Conn, error) {
-	d.seen = append(d.seen, address)
-	if address != d.good {
+func (d *recordingDialer) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+	d.dialed = append(d.dialed, address)
+	if address != d.reachable {
 		return nil, errors.New("connection refused")
 	}
 	c, _ := net.Pipe()
@@ -232,8 +232,8 @@ func (d *dialled) DialContext(_ context.Context, _, address string) (net.Conn, e
 }
 
 // Names do not lead to where only this proxy can get, save where that is allowed. Of several addresses the first that answers is taken.
-func TestReach(t *testing.T) {
-	own := Reach{Own: []netip.Addr{netip.MustParseAddr("10.0.0.9")}, Allowed: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+func TestDialPolicyBlocksLocalAddresses(t *testing.T) {
+	own := DialPolicy{LocalAddrs: []netip.Addr{netip.MustParseAddr("10.0.0.9")}, Allowed: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
 	for _, e := range []struct {
 		addresses string
 		seen      string
@@ -251,14 +251,14 @@ func TestReach(t *testing.T) {
 		{"10.0.0.8", "10.0.0.8:80"},
 		{"127.0.0.1 198.51.100.1 198.51.100.2", "198.51.100.1:80 198.51.100.2:80"},
 	} {
-		d := &dialled{good: "198.51.100.2:80"}
-		c := wild(t, newZone(map[string][]string{"a.example.com": strings.Fields(e.addresses)}), Options{Dialer: d, Reach: own}, nil)
-		h, err := c.Pick(&PickContext{Name: "a.example.com"})
+		d := &recordingDialer{reachable: "198.51.100.2:80"}
+		c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": strings.Fields(e.addresses)}), Options{Dialer: d, DialPolicy: own}, nil)
+		h, err := c.Pick(&PickContext{DynamicHost: "a.example.com"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		conn, err := h.Connect(t.Context(), nil)
-		if got := strings.Join(d.seen, " "); got != e.seen || (err == nil) != strings.HasSuffix(e.seen, d.good) {
+		if got := strings.Join(d.dialed, " "); got != e.seen || (err == nil) != strings.HasSuffix(e.seen, d.reachable) {
 			t.Errorf("%s: dialled %q, want %q; %v", e.addresses, got, e.seen, err)
 		}
 		if err == nil {

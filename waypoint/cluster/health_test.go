@@ -12,14 +12,14 @@ import (
 
 // A zone fails, and outlier detection takes its endpoints out one after the other. Whoever is out is not picked any more, from the next pick on, and
 // the others share the load.
-func TestEndpointsThatFailInTurn(t *testing.T) {
+func TestEjectedHostsAreSkippedImmediately(t *testing.T) {
 	for _, policy := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
 		synctest.Test(t, func(t *testing.T) {
-			m, c := failing(2000, policy)
+			m, c := newEjectableCluster(2000, policy)
 			defer m.Close()
 			all := c.Hosts()
 			for i, h := range all[:1900] {
-				report(h, ServerError, ServerError, ServerError)
+				reportOutcomes(h, ServerError, ServerError, ServerError)
 				got, err := c.Pick(&PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true})
 				if err != nil || got.Ejected() {
 					t.Fatalf("policy %d, %d are out: picked %v, %v", policy, i+1, got, err)
@@ -41,41 +41,41 @@ func TestEndpointsThatFailInTurn(t *testing.T) {
 }
 
 // What a level's health decides, such as how much goes to the next priority, follows soon after.
-func TestHealthOfALargeLevelIsKnownSoon(t *testing.T) {
+func TestLargeClusterRebuildsLevelsAfterDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := failing(2000, compiled.LeastRequest)
+		m, c := newEjectableCluster(2000, compiled.LeastRequest)
 		defer m.Close()
 		for _, h := range c.Hosts()[:50] {
-			report(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, ServerError, ServerError, ServerError)
 		}
-		if n := c.view.Load().levels[0].healthy; n != 2000 {
+		if n := c.snapshot.Load().levels[0].healthy; n != 2000 {
 			t.Errorf("levels were made anew for fifty of 2,000: %d", n)
 		}
-		time.Sleep(soon)
+		time.Sleep(levelRebuildDelay)
 		synctest.Wait()
-		if n := c.view.Load().levels[0].healthy; n != 1950 {
+		if n := c.snapshot.Load().levels[0].healthy; n != 1950 {
 			t.Errorf("%d are healthy, want 1950", n)
 		}
 	})
 }
 
 // failing makes a cluster of n endpoints that may all be ejected.
-func failing(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
-	o := detection()
+func newEjectableCluster(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
+	o := testOutlierConfig()
 	o.MaxEjectionPercent = 100
 	m := NewManager(Options{})
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(n), Outlier: o, LB: compiled.LB{Policy: policy, MinRingSize: 1024}}}})
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(n), Outlier: o, LB: compiled.LBConfig{Policy: policy, MinRingSize: 1024}}}})
 	return m, m.Get("c")
 }
 
 // All endpoints of a cluster fail in turn, with a pick after each.
-func BenchmarkEndpointsFailInTurn(b *testing.B) {
+func BenchmarkSequentialEjections(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
-				m, c := failing(n, compiled.LeastRequest)
+				m, c := newEjectableCluster(n, compiled.LeastRequest)
 				for _, h := range c.Hosts() {
-					report(h, ServerError, ServerError, ServerError)
+					reportOutcomes(h, ServerError, ServerError, ServerError)
 					_, _ = c.Pick(&PickContext{})
 				}
 				m.Close()
@@ -88,9 +88,9 @@ func BenchmarkEndpointsFailInTurn(b *testing.B) {
 func BenchmarkOneEndpointChanges(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			m, c := failing(n, compiled.LeastRequest)
+			m, c := newEjectableCluster(n, compiled.LeastRequest)
 			defer m.Close()
-			cfg, one := *c.Config(), many(1)[0]
+			cfg, one := *c.Config(), makeEndpoints(1)[0]
 			b.ReportAllocs()
 			for i := 0; b.Loop(); i++ {
 				next := cfg
@@ -98,7 +98,7 @@ func BenchmarkOneEndpointChanges(b *testing.B) {
 				changed := *one
 				changed.Weight = uint32(i%2 + 1)
 				next.Endpoints[0] = &changed
-				m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &next}})
+				m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &next}})
 			}
 		})
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func weighted(weights ...uint32) *hostSet {
+func newWeightedHostSet(weights ...uint32) *hostSet {
 	g := &hostSet{}
 	for i, w := range weights {
 		h := &Host{Key: fmt.Sprint(i)}
@@ -18,7 +18,7 @@ func weighted(weights ...uint32) *hostSet {
 }
 
 // Each host has as many turns as its weight, and no burst of them.
-func TestTurnsByWeight(t *testing.T) {
+func TestWeightedRoundRobinSpreadsPicks(t *testing.T) {
 	for _, c := range []struct {
 		weights []uint32
 		turns   int
@@ -32,12 +32,12 @@ func TestTurnsByWeight(t *testing.T) {
 		{[]uint32{80, 20, 7}, 107, 5},
 		{[]uint32{4000000000, 4000000000, 4000000000, 2000000000}, 7, 2},
 	} {
-		g := weighted(c.weights...)
+		g := newWeightedHostSet(c.weights...)
 		got := map[*Host]int{}
 		var last *Host
 		row := 0
 		for n := range c.turns {
-			h := g.evenly(uint64(n))
+			h := g.pickWeightedRoundRobin(uint64(n))
 			got[h]++
 			if h != last {
 				last, row = h, 0
@@ -47,7 +47,7 @@ func TestTurnsByWeight(t *testing.T) {
 			}
 		}
 		for i, h := range g.hosts {
-			if want := int(uint64(c.weights[i]) / g.divisor); got[h] != want {
+			if want := int(uint64(c.weights[i]) / g.weightGCD); got[h] != want {
 				t.Errorf("%v: host %d has %d turns of %d, want %d", c.weights, i, got[h], c.turns, want)
 			}
 		}
@@ -62,15 +62,15 @@ func BenchmarkPickByWeight(b *testing.B) {
 			weights[i] = 1
 		}
 		weights[n/2] = 2
-		g := weighted(weights...)
+		g := newWeightedHostSet(weights...)
 		b.Run(fmt.Sprint("turns/", n), func(b *testing.B) {
 			for i := uint64(0); b.Loop(); i++ {
-				g.evenly(i)
+				g.pickWeightedRoundRobin(i)
 			}
 		})
 		b.Run(fmt.Sprint("random/", n), func(b *testing.B) {
 			for b.Loop() {
-				g.random()
+				g.pickRandom()
 			}
 		})
 	}

@@ -17,11 +17,11 @@ type PickContext struct {
 	OriginalDst netip.AddrPort
 	// Name is the host that the client asks for, by the request's authority or by the SNI of a session, for clusters whose endpoints are
 	// chosen so. NamePort is that of names without one; 0: the cluster's.
-	Name     string
-	NamePort uint16
+	DynamicHost string
+	DynamicPort uint16
 	// Skip are hosts that earlier attempts of the same request went to (retry predicate previous_hosts); a pick avoids them
 	// for SkipAttempts tries and then takes what comes.
-	Skip         []*Host
+	SkipHosts    []*Host
 	SkipAttempts int
 	// SkipPriorities has the bits of priorities to leave out, as long as others have anybody (retry_priority previous_priorities).
 	SkipPriorities uint16
@@ -47,61 +47,61 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 //
 // It may wait for a DNS lookup, or for the first endpoints of a new cluster. Errors are ErrNoHealthyHost and *NameError.
 func (c *Cluster) Pick(p *PickContext) (*Host, error) {
-	v := c.view.Load()
+	v := c.snapshot.Load()
 	if v.warming != nil {
 		v.warming.wait()
-		v = c.view.Load()
+		v = c.snapshot.Load()
 	}
-	if v.original != nil {
-		return c.pickOriginal(v, p)
+	if v.originalDstHosts != nil {
+		return c.pickOriginalDst(v, p)
 	}
-	if v.names != nil {
-		return v.names.pick(p.Name, p.NamePort)
+	if v.dnsCache != nil {
+		return v.dnsCache.pick(p.DynamicHost, p.DynamicPort)
 	}
-	if c.trial.Load() != nil {
-		if h := c.trial.Swap(nil); h != nil && h.Avoided() && h.Silence() == Mute {
+	if c.trialHost.Load() != nil {
+		if h := c.trialHost.Swap(nil); h != nil && h.Avoided() && h.Liveness() == Unresponsive {
 			return h, nil
 		}
 	}
 	for attempt := 0; ; attempt++ {
-		h := c.pickOnce(v, p, attempt)
-		if h == nil && c.awaitNames() {
-			v = c.view.Load()
-			h = c.pickOnce(v, p, attempt)
+		h := c.pickNotEjected(v, p, attempt)
+		if h == nil && c.waitForFirstLookup() {
+			v = c.snapshot.Load()
+			h = c.pickNotEjected(v, p, attempt)
 		}
 		if h == nil {
 			c.Stats.NoneHealthy.Add(1)
 			return nil, ErrNoHealthyHost
 		}
-		if attempt >= p.SkipAttempts || !slices.Contains(p.Skip, h) {
+		if attempt >= p.SkipAttempts || !slices.Contains(p.SkipHosts, h) {
 			return h, nil
 		}
 	}
 }
 
-func (c *Cluster) pickOriginal(v *view, p *PickContext) (*Host, error) {
+func (c *Cluster) pickOriginalDst(v *clusterSnapshot, p *PickContext) (*Host, error) {
 	dst := p.OriginalDst
 	if !dst.IsValid() {
 		c.Stats.NoneHealthy.Add(1)
 		return nil, ErrNoHealthyHost
 	}
-	if h, ok := v.original.Load(dst); ok {
+	if h, ok := v.originalDstHosts.Load(dst); ok {
 		return h.(*Host), nil
 	}
 	o := v.cfg.OriginalDst
 	display := dst.String()
-	if o.Display != nil {
-		display = o.Display(dst)
+	if o.DisplayName != nil {
+		display = o.DisplayName(dst)
 	}
 	h := &Host{cluster: c, Key: dst.String()}
-	h.setEndpoint(&compiled.Endpoint{Key: h.Key, Display: display, Address: dst, Weight: 1, Hops: o.Hops(dst)}, false)
-	got, _ := v.original.LoadOrStore(dst, h)
+	h.setEndpoint(&compiled.Endpoint{Key: h.Key, DisplayName: display, Address: dst, Weight: 1, Hops: o.Hops(dst)}, false)
+	got, _ := v.originalDstHosts.LoadOrStore(dst, h)
 	return got.(*Host), nil
 }
 
 // choose picks the priority: each takes what its health allows of what the ones before it left. draw is from [0, 1). skip has the bits of
 // those that are left out, unless nobody else is there.
-func (v *view) choose(draw float64, skip uint16) *level {
+func (v *clusterSnapshot) choosePriority(draw float64, skip uint16) *priorityLevel {
 	if len(v.levels) == 1 {
 		return &v.levels[0]
 	}
@@ -115,7 +115,7 @@ func (v *view) choose(draw float64, skip uint16) *level {
 		}
 	}
 	if total == 0 && skip != 0 {
-		return v.choose(draw, 0)
+		return v.choosePriority(draw, 0)
 	}
 	if total == 0 {
 		return nil
@@ -137,26 +137,26 @@ func (v *view) choose(draw float64, skip uint16) *level {
 }
 
 // draw picks by what the levels know.
-func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
+func (c *Cluster) pickByPolicy(v *clusterSnapshot, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RingHash, compiled.Maglev:
 		return v.pickHashed(p, attempt)
 	}
-	chosen := v.choose(rand.Float64(), p.SkipPriorities)
+	chosen := v.choosePriority(rand.Float64(), p.SkipPriorities)
 	if chosen == nil || len(chosen.hosts) == 0 {
 		return nil
 	}
-	l := chosen.within()
+	l := chosen.pickLocality()
 	if len(l.hosts) == 1 {
 		return l.hosts[0]
 	}
-	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random && lb.Policy != compiled.ByLoad {
-		return l.leastRequest(lb, &c.rr)
+	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random && lb.Policy != compiled.ClientSideWRR {
+		return l.pickLeastRequest(lb, &c.pickCounter)
 	}
 	h := c.pickFrom(v, l)
 	if s := v.cfg.LB.SlowStart; s != nil {
-		for range slowStartDraws {
-			if rand.Float64() < h.warmth(s) {
+		for range maxSlowStartDraws {
+			if rand.Float64() < h.slowStartFactor(s) {
 				break
 			}
 			h = c.pickFrom(v, l)
@@ -167,11 +167,11 @@ func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
 
 // slowStartDraws bounds how often a new host is passed over for another draw: where all hosts are new, four of five picks end before
 // the bound, and the fifth takes what it drew last.
-const slowStartDraws = 16
+const maxSlowStartDraws = 16
 
 // warmth is the part of its share that a host gets as yet: drawing again with the rest gives each host weight × warmth.
-func (h *Host) warmth(s *compiled.SlowStart) float64 {
-	age := time.Since(h.born)
+func (h *Host) slowStartFactor(s *compiled.SlowStart) float64 {
+	age := time.Since(h.createdAt)
 	if age >= s.Window {
 		return 1
 	}
@@ -180,29 +180,29 @@ func (h *Host) warmth(s *compiled.SlowStart) float64 {
 
 // pickFrom picks a host for the policies that do not depend on the number of
 // active requests. It does not apply slow start.
-func (c *Cluster) pickFrom(v *view, l *hostSet) *Host {
+func (c *Cluster) pickFrom(v *clusterSnapshot, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case compiled.RoundRobin:
-		if l.uniform() {
-			return l.hosts[c.rr.Add(1)%uint64(len(l.hosts))]
+		if l.hasEqualWeights() {
+			return l.hosts[c.pickCounter.Add(1)%uint64(len(l.hosts))]
 		}
-		return l.evenly(c.rr.Add(1))
-	case compiled.ByLoad:
-		return l.inTurn(&c.rr, v.cfg.LB.Loads)
+		return l.pickWeightedRoundRobin(c.pickCounter.Add(1))
+	case compiled.ClientSideWRR:
+		return l.pickByLoad(&c.pickCounter, v.cfg.LB.LoadReports)
 	default:
 		return l.hosts[rand.IntN(len(l.hosts))]
 	}
 }
 
 // pickHashed sends equal hashes to the same priority, too, as in Envoy.
-func (v *view) pickHashed(p *PickContext, attempt int) *Host {
+func (v *clusterSnapshot) pickHashed(p *PickContext, attempt int) *Host {
 	hash := p.Hash
 	if !p.HasHash {
 		hash = rand.Uint64()
 	}
-	l := v.choose(float64(hash%100)/100, p.SkipPriorities)
+	l := v.choosePriority(float64(hash%100)/100, p.SkipPriorities)
 	if l == nil || len(l.hosts) == 0 {
 		return nil
 	}
-	return l.table().at(hash, attempt)
+	return l.hashTable().hostFor(hash, attempt)
 }

@@ -36,27 +36,27 @@ type Options struct {
 	// Resolver looks names up for DNS clusters; nil: as net.DefaultResolver does.
 	Resolver Resolver
 	// Reach bounds where names lead that clients choose.
-	Reach  Reach
-	Logger *slog.Logger
-	H2     h2.Options // of all HTTP/2 connections; what a hop or a cluster says of its connections comes before it
+	DialPolicy DialPolicy
+	Logger     *slog.Logger
+	H2         h2.Options // of all HTTP/2 connections; what a hop or a cluster says of its connections comes before it
 }
 
 // Manager holds the runtime state of all clusters. All methods may be called from any goroutine.
 type Manager struct {
-	opts    Options
-	tunnels *Pool // HTTP/2 connections that carry CONNECT tunnels, by hops
+	opts       Options
+	tunnelPool *Pool // HTTP/2 connections that carry CONNECT tunnels, by hops
 
-	mu       sync.Mutex
-	links    atomic.Uint64                // connections to endpoints so far
-	adopted  map[string]*compiled.Cluster // of the Program that was adopted last
-	clusters atomic.Pointer[map[string]*Cluster]
-	hasty    map[*Cluster]bool // those whose idle connections are looked at each second
-	ctx      context.Context   // of what nobody waits for; ends with the manager
-	end      context.CancelFunc
+	mu                sync.Mutex
+	lastLinkID        atomic.Uint64                // connections to endpoints so far
+	configured        map[string]*compiled.Cluster // of the Program that was adopted last
+	clusters          atomic.Pointer[map[string]*Cluster]
+	shortIdleClusters map[*Cluster]bool // those whose idle connections are looked at each second
+	ctx               context.Context   // of what nobody waits for; ends with the manager
+	cancel            context.CancelFunc
 
-	direct  direct
-	rounds  rounds
-	remarks remarks
+	direct      directClusters
+	checker     livenessChecker
+	livenessLog livenessLog
 }
 
 // NewManager makes a Manager without clusters. Close it to end its connections and goroutines.
@@ -71,12 +71,12 @@ func NewManager(o Options) *Manager {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	m := &Manager{opts: o, hasty: map[*Cluster]bool{}}
-	m.ctx, m.end = context.WithCancel(context.Background())
-	m.remarks.m = m
-	m.tunnels = newPool(m)
+	m := &Manager{opts: o, shortIdleClusters: map[*Cluster]bool{}}
+	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.livenessLog.manager = m
+	m.tunnelPool = newPool(m)
 	m.clusters.Store(&map[string]*Cluster{})
-	go m.sweep()
+	go m.sweepLoop()
 	return m
 }
 
@@ -87,19 +87,19 @@ func (m *Manager) Get(name string) *Cluster { return (*m.clusters.Load())[name] 
 func (m *Manager) All() map[string]*Cluster { return *m.clusters.Load() }
 
 // TunnelConns is the number of open HBONE connections to endpoints.
-func (m *Manager) TunnelConns() int { return m.tunnels.Conns() }
+func (m *Manager) TunnelConns() int { return m.tunnelPool.NumConns() }
 
 // Update adopts a Program's clusters: known ones get the new configuration and keep their state. Clusters that the Program does
 // not have stay until Prune, because requests that began with the Program before may still be on their way to them.
-func (m *Manager) Update(p *compiled.Program) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
+func (m *Manager) Update(p *compiled.Config) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
 
 // UpdateOnly is [Manager.Update] for a caller who knows that no other cluster differs from the last Program that was adopted. It
 // costs what it is given.
-func (m *Manager) UpdateOnly(p *compiled.Program, names iter.Seq[string]) {
+func (m *Manager) UpdateOnly(p *compiled.Config, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clusters := p.Clusters
-	m.adopted = clusters
+	m.configured = clusters
 	known := *m.clusters.Load()
 	shared := true // with readers
 	for name := range names {
@@ -119,10 +119,10 @@ func (m *Manager) UpdateOnly(p *compiled.Program, names iter.Seq[string]) {
 			known[name] = c
 		}
 		c.update(cfg)
-		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdle {
-			m.hasty[c] = true
+		if cfg.IdleTimeout > 0 && cfg.IdleTimeout <= shortIdleTimeout {
+			m.shortIdleClusters[c] = true
 		} else {
-			delete(m.hasty, c)
+			delete(m.shortIdleClusters, c)
 		}
 	}
 	if !shared {
@@ -131,8 +131,8 @@ func (m *Manager) UpdateOnly(p *compiled.Program, names iter.Seq[string]) {
 }
 
 func (m *Manager) newCluster(name string) *Cluster {
-	c := &Cluster{Name: name, m: m, hosts: map[string]*Host{}}
-	c.view.Store(&view{cfg: &compiled.Cluster{Name: name}})
+	c := &Cluster{Name: name, manager: m, hosts: map[string]*Host{}}
+	c.snapshot.Store(&clusterSnapshot{cfg: &compiled.Cluster{Name: name}})
 	return c
 }
 
@@ -142,19 +142,19 @@ func (m *Manager) Prune() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	old := *m.clusters.Load()
-	if len(old) == len(m.adopted) { // all of these are among those
+	if len(old) == len(m.configured) { // all of these are among those
 		return
 	}
-	next := make(map[string]*Cluster, len(m.adopted))
+	next := make(map[string]*Cluster, len(m.configured))
 	for name, c := range old {
-		if m.adopted[name] != nil {
+		if m.configured[name] != nil {
 			next[name] = c
 		}
 	}
 	m.clusters.Store(&next)
 	for name, c := range old {
 		if next[name] == nil {
-			delete(m.hasty, c)
+			delete(m.shortIdleClusters, c)
 			c.close()
 		}
 	}
@@ -164,42 +164,42 @@ func (m *Manager) Prune() {
 func (m *Manager) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.end()
+	m.cancel()
 	for _, c := range *m.clusters.Load() {
 		c.close()
 	}
 	m.direct.close()
-	m.tunnels.close()
+	m.tunnelPool.close()
 }
 
 // Idle connections are looked at every sweepInterval, and those of clusters whose idle timeout is no more than shortIdle every second. They
 // are closed up to two intervals too early rather than late: who sets a short timeout does so because the endpoints close their side soon.
 const (
-	sweepInterval = 10 * time.Second
-	shortInterval = time.Second
-	shortIdle     = 2 * time.Minute
+	sweepInterval     = 10 * time.Second
+	fastSweepInterval = time.Second
+	shortIdleTimeout  = 2 * time.Minute
 )
 
-func (m *Manager) sweep() {
-	tick := time.Tick(shortInterval)
+func (m *Manager) sweepLoop() {
+	tick := time.Tick(fastSweepInterval)
 	for n := 1; ; n++ {
 		select {
 		case <-m.ctx.Done():
 			return
 		case now := <-tick:
 			m.mu.Lock()
-			hasty := slices.Collect(maps.Keys(m.hasty))
+			shortIdleList := slices.Collect(maps.Keys(m.shortIdleClusters))
 			m.mu.Unlock()
-			for _, c := range hasty {
-				c.sweep(now, shortInterval)
+			for _, c := range shortIdleList {
+				c.closeIdle(now, fastSweepInterval)
 			}
-			if n%int(sweepInterval/shortInterval) != 0 {
+			if n%int(sweepInterval/fastSweepInterval) != 0 {
 				continue
 			}
 			m.direct.sweep(now, sweepInterval)
 			for _, c := range m.All() {
-				if d := c.Config().IdleTimeout; d == 0 || d > shortIdle {
-					c.sweep(now, sweepInterval)
+				if d := c.Config().IdleTimeout; d == 0 || d > shortIdleTimeout {
+					c.closeIdle(now, sweepInterval)
 				}
 			}
 		}

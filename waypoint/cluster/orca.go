@@ -17,34 +17,34 @@ import (
 
 // The headers, or trailers, in which an endpoint reports its load (ORCA). The first is what gRPC servers send.
 const (
-	loadBinary = "endpoint-load-metrics-bin"
-	loadOther  = "endpoint-load-metrics" // begins with the form: TEXT, JSON or BIN
+	orcaBinaryHeader = "endpoint-load-metrics-bin"
+	orcaHeader       = "endpoint-load-metrics" // begins with the form: TEXT, JSON or BIN
 )
 
 // readLoad finds the load report in the head or the trailers of an answer; nil if there is none. As in Envoy, a report that is
 // wrong anywhere is wrong as a whole.
-func readLoad(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
+func parseLoadReport(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	r := &orcav3.OrcaLoadReport{}
-	if v, ok := f.Get(loadBinary); ok {
-		return r, binaryLoad(r, v)
+	if v, ok := f.Get(orcaBinaryHeader); ok {
+		return r, parseBinaryLoad(r, v)
 	}
-	v, ok := f.Get(loadOther)
+	v, ok := f.Get(orcaHeader)
 	if !ok {
 		return nil, nil //nolint:nilnil // there is none, and nothing is wrong
 	}
 	form, text, _ := strings.Cut(v, " ")
 	switch form {
 	case "TEXT":
-		return r, textLoad(r, text)
+		return r, parseTextLoad(r, text)
 	case "JSON":
 		return r, protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal([]byte(text), r)
 	case "BIN":
-		return r, binaryLoad(r, text)
+		return r, parseBinaryLoad(r, text)
 	}
-	return r, fmt.Errorf("%s: format must be TEXT, JSON or BIN", loadOther)
+	return r, fmt.Errorf("%s: format must be TEXT, JSON or BIN", orcaHeader)
 }
 
-func binaryLoad(r *orcav3.OrcaLoadReport, text string) error {
+func parseBinaryLoad(r *orcav3.OrcaLoadReport, text string) error {
 	raw, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(text, "=")) // gRPC leaves the padding out
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func binaryLoad(r *orcav3.OrcaLoadReport, text string) error {
 }
 
 // textLoad reads name=value, or name:value, with commas between.
-func textLoad(r *orcav3.OrcaLoadReport, text string) error {
+func parseTextLoad(r *orcav3.OrcaLoadReport, text string) error {
 	seen := map[string]bool{}
 	for entry := range strings.SplitSeq(text, ",") {
 		if entry = strings.TrimSpace(entry); entry == "" {
@@ -69,7 +69,7 @@ func textLoad(r *orcav3.OrcaLoadReport, text string) error {
 			return fmt.Errorf("%q is not a number or is a duplicate", entry)
 		}
 		seen[name] = true
-		if !setLoad(r, name, value) {
+		if !setLoadMetric(r, name, value) {
 			return fmt.Errorf("unknown load metric %q", name)
 		}
 	}
@@ -77,7 +77,7 @@ func textLoad(r *orcav3.OrcaLoadReport, text string) error {
 }
 
 // setLoad sets a field of a report, or an entry of one that is a map, as in "utilization.queue".
-func setLoad(r *orcav3.OrcaLoadReport, name string, value float64) bool {
+func setLoadMetric(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 	kind, key, inMap := strings.Cut(name, ".")
 	f := r.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(kind))
 	switch {
@@ -94,8 +94,8 @@ func setLoad(r *orcav3.OrcaLoadReport, name string, value float64) bool {
 }
 
 // highest is the highest value of the fields that names list; of a map it may be all, as in "named_metrics.*".
-func highest(r *orcav3.OrcaLoadReport, names []string) float64 {
-	most := 0.0
+func maxLoadMetric(r *orcav3.OrcaLoadReport, names []string) float64 {
+	largest := 0.0
 	for _, name := range names {
 		kind, key, inMap := strings.Cut(name, ".")
 		f := r.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(kind))
@@ -104,13 +104,13 @@ func highest(r *orcav3.OrcaLoadReport, names []string) float64 {
 		case inMap && f.IsMap():
 			r.ProtoReflect().Get(f).Map().Range(func(k protoreflect.MapKey, v protoreflect.Value) bool {
 				if key == "*" || key == k.String() {
-					most = max(most, v.Float())
+					largest = max(largest, v.Float())
 				}
 				return true
 			})
 		case !inMap && f.Kind() == protoreflect.DoubleKind:
-			most = max(most, r.ProtoReflect().Get(f).Float())
+			largest = max(largest, r.ProtoReflect().Get(f).Float())
 		}
 	}
-	return most
+	return largest
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func detection() *compiled.OutlierDetection {
+func testOutlierConfig() *compiled.OutlierDetection {
 	return &compiled.OutlierDetection{
 		Consecutive5xx: 3, EnforceConsecutive5xx: 100, ConsecutiveGatewayFailure: 2, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
 		Interval: 10 * time.Second, BaseEjectionTime: 30 * time.Second, MaxEjectionTime: 70 * time.Second, MaxEjectionPercent: 50,
@@ -16,28 +16,28 @@ func detection() *compiled.OutlierDetection {
 }
 
 // clock runs f with a clock of its own and a cluster of four hosts.
-func clock(t *testing.T, o *compiled.OutlierDetection, f func(m *Manager, c *Cluster)) {
+func withFourHostCluster(t *testing.T, o *compiled.OutlierDetection, f func(m *Manager, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		m := NewManager(Options{})
 		defer m.Close()
-		m.Update(four(o))
+		m.Update(fourHostConfig(o))
 		f(m, m.Get("c"))
 	})
 }
 
-func four(o *compiled.OutlierDetection) *compiled.Program {
-	return &compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(4), Outlier: o}}}
+func fourHostConfig(o *compiled.OutlierDetection) *compiled.Config {
+	return &compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), Outlier: o}}}
 }
 
-func report(h *Host, outcomes ...Outcome) {
+func reportOutcomes(h *Host, outcomes ...Outcome) {
 	for _, o := range outcomes {
-		h.Report(o)
+		h.ReportOutcome(o)
 	}
 }
 
 func TestConsecutiveFailuresEject(t *testing.T) {
-	split, gateway := detection(), detection()
+	split, gateway := testOutlierConfig(), testOutlierConfig()
 	split.SplitLocalOrigin = true
 	gateway.EnforceGatewayFailure, gateway.EnforceConsecutive5xx = 100, 0
 	for _, tt := range []struct {
@@ -46,27 +46,27 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 		outcomes []Outcome
 		want     bool
 	}{
-		{"three in a row", detection(), []Outcome{ServerError, GatewayError, ServerError}, true},
-		{"two, and a good one, and two", detection(), []Outcome{ServerError, ServerError, Answered, ServerError, ServerError}, false},
-		{"failures to connect are 503", detection(), []Outcome{ConnectFailed, TimedOut, ServerError}, true},
-		{"a connection is no answer", detection(), []Outcome{ServerError, Connected, ServerError, Connected, ServerError}, true},
-		{"a session is one", detection(), []Outcome{ConnectFailed, ConnectFailed, ConnectedFinal, ConnectFailed}, false},
+		{"three in a row", testOutlierConfig(), []Outcome{ServerError, GatewayError, ServerError}, true},
+		{"two, and a good one, and two", testOutlierConfig(), []Outcome{ServerError, ServerError, Succeeded, ServerError, ServerError}, false},
+		{"failures to connect are 503", testOutlierConfig(), []Outcome{ConnectFailed, TimedOut, ServerError}, true},
+		{"a connection is no answer", testOutlierConfig(), []Outcome{ServerError, Connected, ServerError, Connected, ServerError}, true},
+		{"a session is one", testOutlierConfig(), []Outcome{ConnectFailed, ConnectFailed, SessionConnected, ConnectFailed}, false},
 		{"gateway errors alone", gateway, []Outcome{GatewayError, TimedOut}, true},
 		{"gateway errors, interrupted", gateway, []Outcome{GatewayError, ServerError, GatewayError, ServerError, ServerError}, false},
 		{"not enforced", gateway, []Outcome{ServerError, ServerError, ServerError, ServerError}, false},
-		{"split: local failures", split, []Outcome{ConnectFailed, Answered, TimedOut}, true},
+		{"split: local failures", split, []Outcome{ConnectFailed, Succeeded, TimedOut}, true},
 		{"split: a connection in between", split, []Outcome{ConnectFailed, Connected, TimedOut}, false},
 		{"split: two local, two of the endpoint", split, []Outcome{ConnectFailed, ServerError, ServerError}, false},
 		{"none configured", nil, []Outcome{ServerError, ServerError, ServerError, ServerError}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			clock(t, tt.cfg, func(_ *Manager, c *Cluster) {
+			withFourHostCluster(t, tt.cfg, func(_ *Manager, c *Cluster) {
 				h := c.Hosts()[0]
-				report(h, tt.outcomes...)
+				reportOutcomes(h, tt.outcomes...)
 				if h.Ejected() != tt.want {
 					t.Errorf("ejected: %v", h.Ejected())
 				}
-				if s := share(t, c, 200)[h.Key]; (s == 0) != tt.want {
+				if s := pickShares(t, c, 200)[h.Key]; (s == 0) != tt.want {
 					t.Errorf("picked: %.2f", s)
 				}
 			})
@@ -76,13 +76,13 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 
 // With a list of statuses, those are errors, and no others.
 func TestListedStatusesAreErrors(t *testing.T) {
-	o := detection()
-	o.Errors = []int{404, 429}
-	clock(t, o, func(_ *Manager, c *Cluster) {
+	o := testOutlierConfig()
+	o.ErrorStatuses = []int{404, 429}
+	withFourHostCluster(t, o, func(_ *Manager, c *Cluster) {
 		bad, good := c.Hosts()[0], c.Hosts()[1]
 		for range 3 {
-			bad.ReportAnswer(429)
-			good.ReportAnswer(503)
+			bad.ReportResponse(429)
+			good.ReportResponse(503)
 		}
 		if !bad.Ejected() || good.Ejected() {
 			t.Errorf("429 ejects: %v, 503 ejects: %v", bad.Ejected(), good.Ejected())
@@ -91,7 +91,7 @@ func TestListedStatusesAreErrors(t *testing.T) {
 }
 
 func TestOutcomeOf(t *testing.T) {
-	for status, want := range map[int]Outcome{200: Answered, 404: Answered, 499: Answered, 500: ServerError, 501: ServerError,
+	for status, want := range map[int]Outcome{200: Succeeded, 404: Succeeded, 499: Succeeded, 500: ServerError, 501: ServerError,
 		502: GatewayError, 503: GatewayError, 504: GatewayError, 599: ServerError} {
 		if got := OutcomeOf(status); got != want {
 			t.Errorf("%d: %d", status, got)
@@ -101,10 +101,10 @@ func TestOutcomeOf(t *testing.T) {
 
 // Each ejection is longer than the one before it, up to the maximum; intervals without one take that back.
 func TestEjectionTimeGrows(t *testing.T) {
-	clock(t, detection(), func(_ *Manager, c *Cluster) {
+	withFourHostCluster(t, testOutlierConfig(), func(_ *Manager, c *Cluster) {
 		h := c.Hosts()[0]
 		ejectedFor := func() time.Duration {
-			report(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, ServerError, ServerError, ServerError)
 			start := time.Now()
 			for h.Ejected() {
 				time.Sleep(time.Second)
@@ -124,10 +124,10 @@ func TestEjectionTimeGrows(t *testing.T) {
 }
 
 func TestMaxEjectionPercent(t *testing.T) {
-	clock(t, detection(), func(_ *Manager, c *Cluster) {
+	withFourHostCluster(t, testOutlierConfig(), func(_ *Manager, c *Cluster) {
 		n := 0
 		for _, h := range c.Hosts() {
-			report(h, ServerError, ServerError, ServerError)
+			reportOutcomes(h, ServerError, ServerError, ServerError)
 			if h.Ejected() {
 				n++
 			}
@@ -139,21 +139,21 @@ func TestMaxEjectionPercent(t *testing.T) {
 }
 
 // A push keeps ejections and failures so far; one that takes outlier detection away brings everybody back.
-func TestEjectionOutlivesAPush(t *testing.T) {
-	clock(t, detection(), func(m *Manager, c *Cluster) {
+func TestEjectionSurvivesPush(t *testing.T) {
+	withFourHostCluster(t, testOutlierConfig(), func(m *Manager, c *Cluster) {
 		h, other := c.Hosts()[0], c.Hosts()[1]
-		report(h, ServerError, ServerError, ServerError)
-		report(other, ServerError, ServerError)
-		m.Update(four(detection()))
-		if c.Hosts()[0] != h || !h.Ejected() || share(t, c, 200)[h.Key] != 0 {
+		reportOutcomes(h, ServerError, ServerError, ServerError)
+		reportOutcomes(other, ServerError, ServerError)
+		m.Update(fourHostConfig(testOutlierConfig()))
+		if c.Hosts()[0] != h || !h.Ejected() || pickShares(t, c, 200)[h.Key] != 0 {
 			t.Error("the push brought it back")
 		}
-		report(other, ServerError)
+		reportOutcomes(other, ServerError)
 		if !other.Ejected() {
 			t.Error("the push forgot what had failed")
 		}
-		m.Update(four(nil))
-		if h.Ejected() || share(t, c, 200)[h.Key] == 0 {
+		m.Update(fourHostConfig(nil))
+		if h.Ejected() || pickShares(t, c, 200)[h.Key] == 0 {
 			t.Error("ejected without outlier detection")
 		}
 		time.Sleep(time.Hour) // the timer finds nothing to do

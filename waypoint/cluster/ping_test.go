@@ -14,25 +14,25 @@ import (
 )
 
 // path is a connection that may lose what is sent on it.
-type path struct {
+type blackholeConn struct {
 	net.Conn
-	lost atomic.Bool
+	dropping atomic.Bool
 }
 
-func (p *path) Write(b []byte) (int, error) {
-	if p.lost.Load() {
+func (p *blackholeConn) Write(b []byte) (int, error) {
+	if p.dropping.Load() {
 		return len(b), nil
 	}
 	return p.Conn.Write(b)
 }
 
 // node is a ztunnel that takes any tunnel.
-type node struct{ paths []*path }
+type fakeZtunnel struct{ conns []*blackholeConn }
 
-func (n *node) DialContext(context.Context, string, string) (net.Conn, error) {
+func (n *fakeZtunnel) DialContext(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
-	p := &path{Conn: ours}
-	n.paths = append(n.paths, p)
+	p := &blackholeConn{Conn: ours}
+	n.conns = append(n.conns, p)
 	go func() {
 		_ = h2.NewServer(theirs, h2.Options{}, func(s *h2.Stream) {
 			var head message.Head
@@ -53,17 +53,17 @@ func (n *node) DialContext(context.Context, string, string) (net.Conn, error) {
 // connection; what is open on the old one ends after 20 seconds.
 func TestDeadConnectionIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &node{}
+		n := &fakeZtunnel{}
 		m := NewManager(Options{Dialer: n})
 		defer m.Close()
-		ep := endpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
-		ep.Hops = []compiled.Hop{{Dial: "10.0.0.1:15008"}, {Connect: &compiled.Connect{Authority: "10.0.0.1:80"}}}
-		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*compiled.Endpoint{ep}}}})
+		ep := newTestEndpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
+		ep.Hops = []compiled.Hop{{Dial: "10.0.0.1:15008"}, {Connect: &compiled.ConnectRequest{Authority: "10.0.0.1:80"}}}
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*compiled.Endpoint{ep}}}})
 		h := m.Get("c").Hosts()[0]
 		tunnel := func(longest time.Duration) message.Conn {
 			t.Helper()
 			start := time.Now()
-			h.Begin()
+			h.BeginRequest()
 			conn, err := h.Connect(t.Context(), nil)
 			if took := time.Since(start); err != nil || took > longest {
 				t.Fatalf("after %v: %v", took, err)
@@ -74,12 +74,12 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		ended := make(chan time.Time, 1)
 		old.OnReset(func(*message.ResetError) { ended <- time.Now() })
 
-		n.paths[0].lost.Store(true)
+		n.conns[0].dropping.Store(true)
 		start := time.Now()
 		tunnel(3 * time.Second)
 		tunnel(0)
-		if len(n.paths) != 2 {
-			t.Errorf("%d connections, want 2", len(n.paths))
+		if len(n.conns) != 2 {
+			t.Errorf("%d connections, want 2", len(n.conns))
 		}
 		if took := (<-ended).Sub(start); took < 20*time.Second || took > 25*time.Second {
 			t.Errorf("the old connection was closed after %v", took)

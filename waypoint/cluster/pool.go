@@ -15,79 +15,81 @@ import (
 )
 
 // maxStreams is how many streams a pool puts on one connection: what Envoy and ztunnel do, and what both advertise at least.
-const maxStreams = 100
+const maxStreamsPerConn = 100
 
 // Pool shares HTTP/2 connections by key. A connection whose output is blocked, that has maxStreams streams, or that got a GOAWAY
 // takes no new stream; when none is left another is dialled, once for all who wait, and never under the lock.
 type Pool struct {
-	m *Manager
+	manager *Manager
 
 	// most is how many groups there may be before a new one ends one that is idle; 0: any number.
-	most int
+	maxGroups int
 
-	mu     sync.Mutex
-	groups map[string]*group
-	pinged []*poolConn // connections whose answer to a PING is waited for
-	closed bool
+	mu          sync.Mutex
+	groups      map[string]*connGroup
+	pingedConns []*poolConn // connections whose answer to a PING is waited for
+	closed      bool
 }
 
-type group struct {
-	conns    []*poolConn
-	dialling int // connections being made
-	waiters  []chan struct{}
+type connGroup struct {
+	conns        []*poolConn
+	pendingDials int // connections being made
+	waiters      []chan struct{}
 }
 
 type poolConn struct {
 	*h2.Conn
-	opened uint32 // streams so far
-	cfg    poolConfig
-	wear   wear
-	pinged pinged
-	link   *telemetry.Link
+	streamsOpened uint32 // streams so far
+	cfg           poolConfig
+	resets        resetTracker
+	pingState     pingState
+	link          *telemetry.Link
 }
 
 // maxWear is how many more streams than have completed may be reset on a connection before it takes no new ones. Peers close a
 // connection on which too many are (CVE-2023-44487; Envoy and this proxy: 500), and with it the requests of everybody: a client that
 // gives up all the time must not get that far on a connection that it shares. The streams that are open then may be reset besides.
-const maxWear = 200
+const maxResetDebt = 200
 
 // wear estimates the peer's own count of our resets on a connection: each reset adds one to it, and each stream that completes takes one off, as on
 // our side.
-type wear struct {
+type resetTracker struct {
 	resets, completed int64 // as of the last look
 	debt              int64
-	out               bool // over maxWear: the connection ends with the streams that it has
+	retired           bool // over maxWear: the connection ends with the streams that it has
 }
 
 // over takes new totals and tells whether there were too many resets.
-func (w *wear) over(resets, completed int64) bool {
+func (w *resetTracker) updateAndCheck(resets, completed int64) bool {
 	w.debt = max(0, w.debt+resets-w.resets-(completed-w.completed))
 	w.resets, w.completed = resets, completed
-	return w.debt > maxWear
+	return w.debt > maxResetDebt
 }
 
 // worn tells whether the connection has had too many resets, and then lets it end.
-func (c *poolConn) worn(active int) bool {
-	if c.wear.out {
+func (c *poolConn) retireIfTooManyResets(active int) bool {
+	if c.resets.retired {
 		return true
 	}
-	resets, ended := c.Stats().ResetsSent, int64(c.opened)-int64(active)
-	if c.wear.over(resets, max(ended, resets)-resets) {
-		c.wear.out = true
+	resets, ended := c.Stats().ResetsSent, int64(c.streamsOpened)-int64(active)
+	if c.resets.updateAndCheck(resets, max(ended, resets)-resets) {
+		c.resets.retired = true
 		go c.Shutdown(drainGrace) // takes it out of the pool, whose lock is held here
 	}
-	return c.wear.out
+	return c.resets.retired
 }
 
 // full tells whether the connection has had as many streams as it may.
-func (c *poolConn) full() bool { return c.cfg.maxRequests > 0 && c.opened >= c.cfg.maxRequests }
+func (c *poolConn) reachedMaxRequests() bool {
+	return c.cfg.maxRequests > 0 && c.streamsOpened >= c.cfg.maxRequests
+}
 
 // open opens a stream. With its last one the connection ends.
-func (c *poolConn) open() (*h2.Stream, error) {
+func (c *poolConn) openStream() (*h2.Stream, error) {
 	s, err := c.Open()
 	if err == nil {
-		c.opened++
-		if c.full() {
+		c.streamsOpened++
+		if c.reachedMaxRequests() {
 			go c.Shutdown(0) // as in worn
 		}
 	}
@@ -96,25 +98,25 @@ func (c *poolConn) open() (*h2.Stream, error) {
 
 // poolConfig is what a connection is made with.
 type poolConfig struct {
-	http2       compiled.HTTP2
-	heads       compiled.AnswerHeads
-	idle        time.Duration
-	maxRequests uint32
-	maxAge      time.Duration // 0: none
-	closed      func()
-	link        func(message.Conn) *telemetry.Link // nil: nobody asks about the connection
+	http2         compiled.HTTP2Settings
+	headerOptions compiled.UpstreamHeaderOptions
+	idleTimeout   time.Duration
+	maxRequests   uint32
+	maxAge        time.Duration // 0: none
+	onClose       func()
+	newLink       func(message.Conn) *telemetry.Link // nil: nobody asks about the connection
 }
 
 // streamLimit returns how many concurrent streams a connection may carry. The
 // cluster's max_concurrent_streams can lower the pool's own limit.
 func (c *poolConfig) streamLimit() int {
-	if n := c.http2.MaxConcurrentStreams; n > 0 && n < maxStreams {
+	if n := c.http2.MaxConcurrentStreams; n > 0 && n < maxStreamsPerConn {
 		return int(n)
 	}
-	return maxStreams
+	return maxStreamsPerConn
 }
 
-func newPool(m *Manager) *Pool { return &Pool{m: m, groups: map[string]*group{}} }
+func newPool(m *Manager) *Pool { return &Pool{manager: m, groups: map[string]*connGroup{}} }
 
 // tryOpen opens a stream on a connection that is there.
 func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
@@ -126,13 +128,13 @@ func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
 	return nil, nil
 }
 
-func (g *group) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
+func (g *connGroup) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
-		if c.full() || active >= c.cfg.streamLimit() || c.pinged.stuck() || c.worn(active) {
+		if c.reachedMaxRequests() || active >= c.cfg.streamLimit() || c.pingState.isStalled() || c.retireIfTooManyResets(active) {
 			continue
 		}
-		if s, err := c.open(); err == nil {
+		if s, err := c.openStream(); err == nil {
 			return s, c.link
 		}
 	}
@@ -149,10 +151,10 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 		}
 		g := p.groups[key]
 		if g == nil {
-			if p.most > 0 && len(p.groups) >= p.most {
-				p.retireLocked()
+			if p.maxGroups > 0 && len(p.groups) >= p.maxGroups {
+				p.evictIdleGroupLocked()
 			}
-			g = &group{}
+			g = &connGroup{}
 			p.groups[key] = g
 		}
 		if s, link := g.tryOpenLocked(); s != nil {
@@ -160,7 +162,7 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 			return s, link, nil
 		}
 		// Who comes when as many connections are being made as all that wait can fill, waits for one of them.
-		if g.dialling*cfg.streamLimit() > len(g.waiters)+g.dialling && cfg.maxRequests != 1 {
+		if g.pendingDials*cfg.streamLimit() > len(g.waiters)+g.pendingDials && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
 			g.waiters = append(g.waiters, ready)
 			p.mu.Unlock()
@@ -171,17 +173,17 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 				return nil, nil, &ConnectError{Hop: "pool", Err: context.Cause(ctx), Timeout: errors.Is(ctx.Err(), context.DeadlineExceeded)}
 			}
 		}
-		g.dialling++
+		g.pendingDials++
 		p.mu.Unlock()
 
 		c, err := p.connect(ctx, key, dial, cfg)
 		var s *h2.Stream
 		p.mu.Lock()
-		g.dialling--
+		g.pendingDials--
 		if err == nil {
 			if p.closed {
 				err = &ConnectError{Hop: "pool", Err: errors.New("shut down")}
-			} else if s, err = c.open(); err == nil { // else it has ended meanwhile, and nobody would take it out again
+			} else if s, err = c.openStream(); err == nil { // else it has ended meanwhile, and nobody would take it out again
 				g.conns = append(g.conns, c)
 				if p.groups[key] != g { // drained meanwhile: the way to the endpoint has changed
 					go c.Shutdown(drainGrace)
@@ -190,7 +192,7 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 		}
 		waiters := g.waiters
 		g.waiters = nil
-		p.forgetLocked(key, g)
+		p.removeIfEmptyLocked(key, g)
 		p.mu.Unlock()
 		for _, w := range waiters {
 			close(w) // they look again: for room on the new connection, or to dial themselves after a failure
@@ -206,9 +208,9 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 }
 
 // retireLocked ends a group that nobody uses.
-func (p *Pool) retireLocked() {
+func (p *Pool) evictIdleGroupLocked() {
 	for key, g := range p.groups {
-		busy := g.dialling > 0 || len(g.waiters) > 0
+		busy := g.pendingDials > 0 || len(g.waiters) > 0
 		for _, c := range g.conns {
 			busy = busy || c.ActiveStreams() > 0
 		}
@@ -229,21 +231,21 @@ func (p *Pool) connect(ctx context.Context, key string, dial func(context.Contex
 	if err != nil {
 		return nil, err
 	}
-	o := p.m.opts.H2
-	cfg.http2.Set(&o)
-	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.heads.MaxBytes), cfg.heads.MaxFields
-	o.IdleTimeout, o.MaxAge = cmp.Or(cfg.idle, defaultIdle), cfg.maxAge
+	o := p.manager.opts.H2
+	cfg.http2.ApplyTo(&o)
+	o.MaxHeaderListSize, o.Limits.MaxHeaderFields = uint32(cfg.headerOptions.MaxBytes), cfg.headerOptions.MaxCount
+	o.IdleTimeout, o.MaxAge = cmp.Or(cfg.idleTimeout, defaultIdleTimeout), cfg.maxAge
 	c := &poolConn{cfg: cfg}
-	if cfg.link != nil {
-		c.link = cfg.link(conn)
+	if cfg.newLink != nil {
+		c.link = cfg.newLink(conn)
 	}
 	o.OnGoAway = func(*h2.Conn) { p.remove(key, c) }
 	c.Conn = h2.NewClient(conn, o)
 	go func() {
 		_ = c.Serve() // the streams on it learn of the error
 		p.remove(key, c)
-		if cfg.closed != nil {
-			cfg.closed()
+		if cfg.onClose != nil {
+			cfg.onClose()
 		}
 	}()
 	return c, nil
@@ -257,12 +259,12 @@ func (p *Pool) remove(key string, c *poolConn) {
 		return
 	}
 	g.conns = slices.DeleteFunc(g.conns, func(e *poolConn) bool { return e == c })
-	p.forgetLocked(key, g)
+	p.removeIfEmptyLocked(key, g)
 }
 
 // forgetLocked takes a group out that has nothing any more. Nobody else does: the connections' own idle timeout closes them.
-func (p *Pool) forgetLocked(key string, g *group) {
-	if len(g.conns) == 0 && g.dialling == 0 && len(g.waiters) == 0 && p.groups[key] == g {
+func (p *Pool) removeIfEmptyLocked(key string, g *connGroup) {
+	if len(g.conns) == 0 && g.pendingDials == 0 && len(g.waiters) == 0 && p.groups[key] == g {
 		delete(p.groups, key)
 	}
 }
@@ -271,7 +273,7 @@ func (p *Pool) forgetLocked(key string, g *group) {
 func (p *Pool) drain() {
 	p.mu.Lock()
 	groups := p.groups
-	p.groups = map[string]*group{}
+	p.groups = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -289,7 +291,7 @@ func (p *Pool) close() {
 	p.mu.Lock()
 	p.closed = true
 	groups := p.groups
-	p.groups = map[string]*group{}
+	p.groups = map[string]*connGroup{}
 	p.mu.Unlock()
 	for _, g := range groups {
 		for _, c := range g.conns {
@@ -299,7 +301,7 @@ func (p *Pool) close() {
 }
 
 // Conns is the number of open connections, for /stats.
-func (p *Pool) Conns() int {
+func (p *Pool) NumConns() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	n := 0
@@ -310,22 +312,22 @@ func (p *Pool) Conns() int {
 }
 
 // pinged is what is known of a connection since it was sent a PING. Pool.mu guards it.
-type pinged struct {
-	waiting bool // for the answer, or anything else
-	read    int64
-	rounds  int
+type pingState struct {
+	awaitingAck     bool // for the answer, or anything else
+	bytesReadAtPing int64
+	ticksWaited     int
 }
 
 // stuck tells whether the peer has said nothing for a second since it was asked. Such a connection takes no new streams.
-func (p *pinged) stuck() bool { return p.rounds >= second }
+func (p *pingState) isStalled() bool { return p.ticksWaited >= ticksPerSecond }
 
 // tooLong is how long a connection may be without an answer to a PING before it is closed: what istiod sets for the clients' HBONE connections.
-const tooLong = 20 * second
+const pingTimeoutTicks = 20 * ticksPerSecond
 
-var errNoPong = errors.New("peer did not respond to PING")
+var errPingTimeout = errors.New("peer did not respond to PING")
 
 // ask sends a PING on the connections of a group, and tells whether all of them are known to be stuck.
-func (p *Pool) ask(key string) (silent bool) {
+func (p *Pool) pingGroup(key string) (stalled bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.groups[key]
@@ -333,26 +335,26 @@ func (p *Pool) ask(key string) (silent bool) {
 		return false
 	}
 	for _, c := range g.conns {
-		if !c.pinged.waiting {
-			c.pinged = pinged{waiting: true, read: c.Stats().BytesRead}
-			p.pinged = append(p.pinged, c)
+		if !c.pingState.awaitingAck {
+			c.pingState = pingState{awaitingAck: true, bytesReadAtPing: c.Stats().BytesRead}
+			p.pingedConns = append(p.pingedConns, c)
 			go c.Ping() // may wait for the output's lock
 		}
 	}
-	return g.stuck()
+	return g.isStalled()
 }
 
 // silent tells whether all connections of a group are stuck.
-func (p *Pool) silent(key string) bool {
+func (p *Pool) isGroupStalled(key string) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	g := p.groups[key]
-	return g != nil && g.stuck()
+	return g != nil && g.isStalled()
 }
 
-func (g *group) stuck() bool {
+func (g *connGroup) isStalled() bool {
 	for _, c := range g.conns {
-		if !c.pinged.stuck() {
+		if !c.pingState.isStalled() {
 			return false
 		}
 	}
@@ -361,28 +363,28 @@ func (g *group) stuck() bool {
 
 // listen is a round: it looks whether anything has come on the connections that were sent a PING. What has come shows that the peer is there, even
 // if the answer waits behind a long download.
-func (p *Pool) listen() {
+func (p *Pool) checkPings() {
 	p.mu.Lock()
-	var gone []*poolConn
-	p.pinged = slices.DeleteFunc(p.pinged, func(c *poolConn) bool {
+	var timedOut []*poolConn
+	p.pingedConns = slices.DeleteFunc(p.pingedConns, func(c *poolConn) bool {
 		select {
 		case <-c.Done():
 			return true
 		default:
 		}
 		switch {
-		case c.Stats().BytesRead != c.pinged.read:
-			c.pinged = pinged{}
-		case c.pinged.rounds >= tooLong:
-			gone = append(gone, c)
+		case c.Stats().BytesRead != c.pingState.bytesReadAtPing:
+			c.pingState = pingState{}
+		case c.pingState.ticksWaited >= pingTimeoutTicks:
+			timedOut = append(timedOut, c)
 		default:
-			c.pinged.rounds++
+			c.pingState.ticksWaited++
 			return false
 		}
 		return true
 	})
 	p.mu.Unlock()
-	for _, c := range gone {
-		c.Close(errNoPong)
+	for _, c := range timedOut {
+		c.Close(errPingTimeout)
 	}
 }

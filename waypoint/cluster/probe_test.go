@@ -18,52 +18,52 @@ import (
 )
 
 // watched is a cluster of two endpoints in simulated time. The second is well; a test says how the first one takes connections.
-type watched struct {
+type livenessFixture struct {
 	*Cluster
 	first, other *Host
-	began        time.Time
+	startTime    time.Time
 
-	mu     sync.Mutex
-	takes  time.Duration
-	fails  error
-	dialed []string // when
-	log    strings.Builder
+	mu        sync.Mutex
+	dialDelay time.Duration
+	dialErr   error
+	dialTimes []string // when
+	log       strings.Builder
 }
 
-func watching(t *testing.T, cfg compiled.Cluster, do func(w *watched)) {
+func withLivenessFixture(t *testing.T, cfg compiled.Cluster, do func(w *livenessFixture)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
-		w := &watched{began: time.Now()}
+		w := &livenessFixture{startTime: time.Now()}
 		m := NewManager(Options{Dialer: w, Logger: slog.New(slog.NewTextHandler(w, nil))})
 		defer m.Close()
-		if cfg.Endpoints = many(2); cfg.Limits == (compiled.CircuitBreakers{}) {
-			cfg.Limits = noLimits
+		if cfg.Endpoints = makeEndpoints(2); cfg.CircuitBreakers == (compiled.CircuitBreakers{}) {
+			cfg.CircuitBreakers = noLimits
 		}
-		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		w.Cluster = m.Get("c")
 		w.first, w.other = w.Hosts()[0], w.Hosts()[1]
 		do(w)
 	})
 }
 
-func (w *watched) Write(p []byte) (int, error) {
+func (w *livenessFixture) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.log.Write(p)
 }
 
 // set says how long a connection takes from now on, and its error.
-func (w *watched) set(takes time.Duration, fails error) {
+func (w *livenessFixture) setDialResult(takes time.Duration, fails error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.takes, w.fails = takes, fails
+	w.dialDelay, w.dialErr = takes, fails
 }
 
-func (w *watched) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+func (w *livenessFixture) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	if address == w.first.Key {
 		w.mu.Lock()
-		takes, fails := w.takes, w.fails
-		w.dialed = append(w.dialed, time.Since(w.began).String())
+		takes, fails := w.dialDelay, w.dialErr
+		w.dialTimes = append(w.dialTimes, time.Since(w.startTime).String())
 		w.mu.Unlock()
 		select {
 		case <-time.After(takes):
@@ -79,49 +79,49 @@ func (w *watched) DialContext(ctx context.Context, _, address string) (net.Conn,
 }
 
 // told returns when the first endpoint was dialled, and what the log has, since that was asked last.
-func (w *watched) told() (dialed, log string) {
+func (w *livenessFixture) takeDialsAndLog() (dialed, log string) {
 	synctest.Wait()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	dialed, log = strings.Join(w.dialed, " "), w.log.String()
-	w.dialed = nil
+	dialed, log = strings.Join(w.dialTimes, " "), w.log.String()
+	w.dialTimes = nil
 	w.log.Reset()
 	return dialed, log
 }
 
 // until returns how long it takes, in rounds, until the first endpoint is that; a minute if it does not come to it.
-func (w *watched) until(s Silence) (d time.Duration) {
-	for synctest.Wait(); w.first.Silence() != s && d < time.Minute; synctest.Wait() {
-		time.Sleep(roundEvery)
-		d += roundEvery
+func (w *livenessFixture) timeUntil(s Liveness) (d time.Duration) {
+	for synctest.Wait(); w.first.Liveness() != s && d < time.Minute; synctest.Wait() {
+		time.Sleep(livenessTick)
+		d += livenessTick
 	}
 	return d
 }
 
-func answer(h *Host) {
+func completeRequest(h *Host) {
 	h.Stats.RequestsSuccess.Add(1)
-	h.ReportAnswer(200)
-	h.End()
+	h.ReportResponse(200)
+	h.EndRequest()
 }
 
 // A connection that fails is silence only if nobody has said anything.
-func TestWhichFailuresAreSilence(t *testing.T) {
-	for err, silent := range map[error]bool{syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false} {
-		watching(t, compiled.Cluster{}, func(w *watched) {
-			w.set(0, err)
+func TestDialErrorsThatMarkHostUnreachable(t *testing.T) {
+	for err, unreachable := range map[error]bool{syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false} {
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.setDialResult(0, err)
 			_, _ = w.first.Connect(context.Background(), nil)
-			if got := w.until(Unreachable); (got == roundEvery) != silent {
+			if got := w.timeUntil(Unreachable); (got == livenessTick) != unreachable {
 				t.Errorf("%v: silent after %v", err, got)
 			}
 		})
 	}
 	for _, ours := range []bool{true, false} { // whose time is over: the cluster's, or that of a caller in a hurry
-		watching(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *watched) {
-			w.set(time.Hour, nil)
+		withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *livenessFixture) {
+			w.setDialResult(time.Hour, nil)
 			ctx, cancel := context.WithTimeout(context.Background(), map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
 			defer cancel()
 			_, _ = w.first.Connect(ctx, nil)
-			if got := w.until(Unreachable); (got < time.Minute) != ours {
+			if got := w.timeUntil(Unreachable); (got < time.Minute) != ours {
 				t.Errorf("the cluster's timeout: %v; silent after %v", ours, got)
 			}
 		})
@@ -129,27 +129,27 @@ func TestWhichFailuresAreSilence(t *testing.T) {
 }
 
 // An endpoint that takes no connections is asked at once, then after pauses that double up to eight seconds. A refusal is an answer.
-func TestProbes(t *testing.T) {
+func TestProbeBackoffAndRecovery(t *testing.T) {
 	for _, back := range []error{nil, syscall.ECONNREFUSED} {
-		watching(t, compiled.Cluster{}, func(w *watched) {
-			w.set(0, syscall.EHOSTUNREACH)
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
-			dialed, log := w.told()
+			dialed, log := w.takeDialsAndLog()
 			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" || !strings.Contains(log, `sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
 				t.Errorf("dialled at %s; the log has %s", dialed, log)
 			}
-			w.set(0, back)
-			took := w.until(Answering)
-			if _, log = w.told(); took != 6500*time.Millisecond || w.first.Avoided() || !strings.Contains(log, "is responding again") {
+			w.setDialResult(0, back)
+			took := w.timeUntil(Responsive)
+			if _, log = w.takeDialsAndLog(); took != 6500*time.Millisecond || w.first.Avoided() || !strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
-			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.watched.Load() {
-				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(), w.watched.Load())
+			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.livenessWatched.Load() {
+				t.Errorf("%d connections are counted; the rounds go on: %v", w.Stats.ConnectionsActive.Load(), w.livenessWatched.Load())
 			}
-			w.set(0, syscall.EHOSTUNREACH)
+			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
-			if took := w.until(Unreachable); took != roundEvery {
+			if took := w.timeUntil(Unreachable); took != livenessTick {
 				t.Errorf("after the rounds had rested: silent after %v", took)
 			}
 		})
@@ -158,68 +158,68 @@ func TestProbes(t *testing.T) {
 
 // No probe is made while one is under way, and one that has waited for long is made anew when another endpoint is back.
 func TestProbesOneAtATime(t *testing.T) {
-	watching(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *watched) {
-		w.set(time.Hour, nil)
-		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrSilent) || time.Since(w.began) != 1250*time.Millisecond {
-			t.Errorf("after %v: %v", time.Since(w.began), err)
+	withLivenessFixture(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *livenessFixture) {
+		w.setDialResult(time.Hour, nil)
+		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) || time.Since(w.startTime) != 1250*time.Millisecond {
+			t.Errorf("after %v: %v", time.Since(w.startTime), err)
 		}
 		time.Sleep(13850 * time.Millisecond)
 		synctest.Wait()
-		w.m.rounds.mu.Lock() // what the last round has written is read here, and the next one reads what is written here
-		w.settle([]change{{w.other, Answering}})
-		w.m.rounds.mu.Unlock()
+		w.manager.checker.mu.Lock() // what the last round has written is read here, and the next one reads what is written here
+		w.applyLivenessChanges([]livenessChange{{w.other, Responsive}})
+		w.manager.checker.mu.Unlock()
 		time.Sleep(time.Second)
-		if dialed, _ := w.told(); dialed != "0s 1.25s 12.25s 15.25s" {
+		if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s 12.25s 15.25s" {
 			t.Errorf("dialled at %s", dialed)
 		}
 	})
 }
 
 // A way that is always slow is no silence: the cluster learns to wait three times as long, and forgets that by halves.
-func TestPatience(t *testing.T) {
-	watching(t, compiled.Cluster{}, func(w *watched) {
-		w.set(2100*time.Millisecond, nil)
-		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrSilent) {
+func TestDialGraceAdaptsToSlowPath(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+		w.setDialResult(2100*time.Millisecond, nil)
+		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrHostUnreachable) {
 			t.Errorf("at first: %v", err)
 		}
-		if took := w.until(Answering); took != 4250*time.Millisecond || int(w.patience.Load()) != 6*second {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.patience.Load())
+		if took := w.timeUntil(Responsive); took != 4250*time.Millisecond || int(w.dialGraceTicks.Load()) != 6*ticksPerSecond {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
 		}
 		if _, err := w.first.Connect(context.Background(), nil); err != nil {
 			t.Errorf("then: %v", err)
 		}
-		w.other.Begin()
-		if time.Sleep(time.Minute); int(w.patience.Load()) != 3*second {
-			t.Errorf("a minute later: patience for %d rounds", w.patience.Load())
+		w.other.BeginRequest()
+		if time.Sleep(time.Minute); int(w.dialGraceTicks.Load()) != 3*ticksPerSecond {
+			t.Errorf("a minute later: patience for %d rounds", w.dialGraceTicks.Load())
 		}
 	})
-	watching(t, compiled.Cluster{}, func(w *watched) { // one that was only interrupted teaches nothing
-		w.set(2100*time.Millisecond, nil)
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) { // one that was only interrupted teaches nothing
+		w.setDialResult(2100*time.Millisecond, nil)
 		_, _ = w.first.Connect(context.Background(), nil)
 		synctest.Wait()
-		w.set(800*time.Millisecond, nil)
-		if took := w.until(Answering); took != 3*time.Second || w.patience.Load() != 0 {
-			t.Errorf("back after %v, with patience for %d rounds", took, w.patience.Load())
+		w.setDialResult(800*time.Millisecond, nil)
+		if took := w.timeUntil(Responsive); took != 3*time.Second || w.dialGraceTicks.Load() != 0 {
+			t.Errorf("back after %v, with patience for %d rounds", took, w.dialGraceTicks.Load())
 		}
 	})
 }
 
 // Where max_connections leaves no room for a probe, an answer shows that the endpoint is back. Who waits for that room moves on.
-func TestNoRoomForAProbe(t *testing.T) {
+func TestRecoveryWhenLimitBlocksProbe(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
-		watching(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1}}, func(w *watched) {
+		withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1}}, func(w *livenessFixture) {
 			w.first.TryBeginSession()
-			w.set(0, syscall.EHOSTUNREACH)
+			w.setDialResult(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
-			w.until(Unreachable)
-			if _, err := w.first.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrSilent) {
+			w.timeUntil(Unreachable)
+			if _, err := w.first.Acquire(context.Background(), message.HTTP11, nil); !errors.Is(err, ErrHostUnreachable) {
 				t.Errorf("max_connections %d: %v", limit, err)
 			}
-			if time.Sleep(5 * time.Second); w.first.Silence() != Unreachable || w.first.Stats.ConnectActive.Load() != 1 {
-				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.first.Silence(), w.first.Stats.ConnectActive.Load())
+			if time.Sleep(5 * time.Second); w.first.Liveness() != Unreachable || w.first.Stats.ConnectActive.Load() != 1 {
+				t.Errorf("max_connections %d: it %v, with %d connections", limit, w.first.Liveness(), w.first.Stats.ConnectActive.Load())
 			}
-			w.first.Heard()
-			if took := w.until(Answering); (took == roundEvery) != back {
+			w.first.MarkAlive()
+			if took := w.timeUntil(Responsive); (took == livenessTick) != back {
 				t.Errorf("max_connections %d: back after %v", limit, took)
 			}
 		})
@@ -227,11 +227,11 @@ func TestNoRoomForAProbe(t *testing.T) {
 }
 
 // A probe that waits takes no client's place under max_connections.
-func TestProbesTakeNobodysPlace(t *testing.T) {
-	watching(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: 1}}, func(w *watched) {
-		w.set(time.Hour, nil)
+func TestProbesDoNotUseConnectionLimit(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{CircuitBreakers: compiled.CircuitBreakers{MaxConnections: 1}}, func(w *livenessFixture) {
+		w.setDialResult(time.Hour, nil)
 		_, _ = w.first.Connect(context.Background(), nil)
-		if dialed, _ := w.told(); dialed != "0s 1.25s" {
+		if dialed, _ := w.takeDialsAndLog(); dialed != "0s 1.25s" {
 			t.Fatalf("dialled at %s: no probe is under way", dialed)
 		}
 		if !w.other.TryBeginSession() || w.other.TryBeginSession() {
@@ -241,27 +241,27 @@ func TestProbesTakeNobodysPlace(t *testing.T) {
 }
 
 // ignore has the first endpoint leave so many requests without an answer, while the other one answers some and leaves some.
-func (w *watched) ignore(requests, answered, waiting int) {
-	w.other.Begin() // for the rounds to know both
+func (w *livenessFixture) simulateIgnoredRequests(requests, responded, waiting int) {
+	w.other.BeginRequest() // for the rounds to know both
 	time.Sleep(2 * time.Second)
 	synctest.Wait()
-	answer(w.other)
+	completeRequest(w.other)
 	for range requests {
-		w.first.Begin()
+		w.first.BeginRequest()
 	}
-	for i := range answered + waiting {
-		if w.other.Begin(); i < answered {
-			answer(w.other)
+	for i := range responded + waiting {
+		if w.other.BeginRequest(); i < responded {
+			completeRequest(w.other)
 		}
 	}
 }
 
 // An endpoint is mute when it would be chance once in a million that none of its requests is answered.
-func TestWhoIsMute(t *testing.T) {
+func TestUnresponsiveThreshold(t *testing.T) {
 	for _, c := range []struct {
-		policy                      compiled.LBPolicy
-		requests, answered, waiting int
-		mute                        bool
+		policy                       compiled.LBPolicy
+		requests, responded, waiting int
+		unresponsive                 bool
 	}{
 		{compiled.Random, 3, 105, 0, true}, // 107³ is more than e¹⁴, and 106³ is less
 		{compiled.Random, 3, 104, 0, false},
@@ -273,9 +273,9 @@ func TestWhoIsMute(t *testing.T) {
 		{compiled.RingHash, 50, 500, 0, false},
 		{compiled.Maglev, 50, 500, 0, false},
 	} {
-		watching(t, compiled.Cluster{LB: compiled.LB{Policy: c.policy}}, func(w *watched) {
-			w.ignore(c.requests, c.answered, c.waiting)
-			if took := w.until(Mute); took != map[bool]time.Duration{true: 1250 * time.Millisecond, false: time.Minute}[c.mute] {
+		withLivenessFixture(t, compiled.Cluster{LB: compiled.LBConfig{Policy: c.policy}}, func(w *livenessFixture) {
+			w.simulateIgnoredRequests(c.requests, c.responded, c.waiting)
+			if took := w.timeUntil(Unresponsive); took != map[bool]time.Duration{true: 1250 * time.Millisecond, false: time.Minute}[c.unresponsive] {
 				t.Errorf("%+v: mute after %v", c, took)
 			}
 		})
@@ -283,16 +283,16 @@ func TestWhoIsMute(t *testing.T) {
 }
 
 // A mute endpoint gets a client's request every eight seconds, or after a minute more while one waits there. An answer brings it back.
-func TestMuteEndpointIsTried(t *testing.T) {
+func TestUnresponsiveHostGetsTrialRequests(t *testing.T) {
 	for waits, want := range map[bool]string{false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s"} {
-		watching(t, compiled.Cluster{}, func(w *watched) {
-			w.ignore(5, 100, 0)
-			w.until(Mute)
+		withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
+			w.simulateIgnoredRequests(5, 100, 0)
+			w.timeUntil(Unresponsive)
 			for i := 0; i < 4 || i == 4 && !waits; i++ {
-				w.first.End()
+				w.first.EndRequest()
 			}
 			var tried []string
-			for start := time.Now(); time.Since(start) < 70*time.Second; time.Sleep(roundEvery) {
+			for start := time.Now(); time.Since(start) < 70*time.Second; time.Sleep(livenessTick) {
 				for synctest.Wait(); ; {
 					if h, _ := w.Pick(&PickContext{}); h != w.first {
 						break
@@ -300,13 +300,13 @@ func TestMuteEndpointIsTried(t *testing.T) {
 					tried = append(tried, time.Since(start).String())
 				}
 			}
-			dialed, log := w.told()
+			dialed, log := w.takeDialsAndLog()
 			if got := strings.Join(tried, " "); got != want || dialed != "" || !strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
-			w.first.Heard()
-			if took := w.until(Answering); took != roundEvery || w.until(Mute) != time.Minute {
-				t.Errorf("back after %v, and then it %v", took, w.first.Silence())
+			w.first.MarkAlive()
+			if took := w.timeUntil(Responsive); took != livenessTick || w.timeUntil(Unresponsive) != time.Minute {
+				t.Errorf("back after %v, and then it %v", took, w.first.Liveness())
 			}
 		})
 	}
@@ -314,23 +314,23 @@ func TestMuteEndpointIsTried(t *testing.T) {
 
 // One that was taken for mute, and was only slow, has longer the next time, up to five seconds.
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
-	watching(t, compiled.Cluster{}, func(w *watched) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		var took []time.Duration
-		w.ignore(20, 500, 0)
+		w.simulateIgnoredRequests(20, 500, 0)
 		for range 5 {
-			took = append(took, w.until(Mute))
+			took = append(took, w.timeUntil(Unresponsive))
 			for range 20 {
-				answer(w.first)
+				completeRequest(w.first)
 			}
-			w.other.Begin() // so that the rounds go on
-			w.until(Answering)
-			answer(w.other)
+			w.other.BeginRequest() // so that the rounds go on
+			w.timeUntil(Responsive)
+			completeRequest(w.other)
 			for i := range 500 {
 				if i < 20 {
-					w.first.Begin()
+					w.first.BeginRequest()
 				}
-				w.other.Begin()
-				answer(w.other)
+				w.other.BeginRequest()
+				completeRequest(w.other)
 			}
 		}
 		if got := fmt.Sprint(took); got != "[1.25s 2s 4s 5s 5s]" {
@@ -340,50 +340,50 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 }
 
 // While a session says nothing its connection is sent a PING, less and less often. An answer ends that.
-func TestPingsWhileNothingIsAnswered(t *testing.T) {
-	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
-		h.Begin()
-		f.tunnel(h)
-		asked := func(lasts time.Duration) (at []string) {
+func TestPingBackoffDuringIdleSession(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		h.BeginRequest()
+		f.openTunnel(h)
+		pingTimes := func(lasts time.Duration) (at []string) {
 			for end := time.Now().Add(lasts); time.Now().Before(end); {
-				time.Sleep(roundEvery)
+				time.Sleep(livenessTick)
 				synctest.Wait()
-				f.m.tunnels.mu.Lock()
-				if len(f.m.tunnels.pinged) > 0 {
-					at = append(at, time.Since(f.began).String())
+				f.manager.tunnelPool.mu.Lock()
+				if len(f.manager.tunnelPool.pingedConns) > 0 {
+					at = append(at, time.Since(f.startTime).String())
 				}
-				f.m.tunnels.mu.Unlock()
+				f.manager.tunnelPool.mu.Unlock()
 			}
 			return at
 		}
-		if got := fmt.Sprint(asked(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
+		if got := fmt.Sprint(pingTimes(3 * time.Minute)); got != "[500ms 7s 24.5s 1m17s 2m18.5s]" {
 			f.t.Errorf("asked at %s", got)
 		}
-		h.Heard()
-		if got := asked(2 * time.Minute); got != nil {
+		h.MarkAlive()
+		if got := pingTimes(2 * time.Minute); got != nil {
 			f.t.Errorf("when all is answered: asked at %s", got)
 		}
-		h.Begin()
-		if got := fmt.Sprint(asked(10 * time.Second)); got != "[5m0.5s 5m7s]" {
+		h.BeginRequest()
+		if got := fmt.Sprint(pingTimes(10 * time.Second)); got != "[5m0.5s 5m7s]" {
 			f.t.Errorf("for the next one: asked at %s", got)
 		}
 	})
 }
 
 // What is idle on the way to a dead node would get no answer, even when there is a new node in its place.
-func TestSilenceDropsIdleConnections(t *testing.T) {
-	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
-		f.goesOn(h, nil, "1")
-		f.opens(1400*time.Millisecond, true)
+func TestUnreachableHostClosesIdleConnections(t *testing.T) {
+	withFakeNode(t, compiled.Cluster{}, func(f *fakeNode, h *Host) {
+		f.wantRequestOnConn(h, nil, "1")
+		f.setTunnelBehavior(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
-		if synctest.Wait(); h.Silence() != Unreachable || h.Avoided() || f.visits[0].ended != "closed at 1.25s" {
-			f.t.Errorf("it %v; the idle connection: %q", h.Silence(), f.visits[0].ended)
+		if synctest.Wait(); h.Liveness() != Unreachable || h.Avoided() || f.tunnels[0].endReason != "closed at 1.25s" {
+			f.t.Errorf("it %v; the idle connection: %q", h.Liveness(), f.tunnels[0].endReason)
 		}
 	})
 }
 
 // max_ejection_percent bounds those that are ejected and those that are avoided together.
-func TestWhoIsAvoided(t *testing.T) {
+func TestMarkAvoidedHosts(t *testing.T) {
 	for _, c := range []struct {
 		hosts   string // w: well, s: silent, e: ejected, b: both
 		percent uint32 // 0: it is not set
@@ -392,18 +392,18 @@ func TestWhoIsAvoided(t *testing.T) {
 		{"wsss", 0, ".aaa"}, {"ssss", 0, "...."}, {"esss", 0, "...."}, {"wbss", 0, "..aa"}, {"swww", 0, "a..."},
 		{"wsss", 50, ".aa."}, {"wess", 50, "..a."}, {"wees", 50, "...."}, {"wsss", 49, ".a.."}, {"wsss", 200, ".aaa"},
 	} {
-		hosts, ejected := weighted(1, 1, 1, 1).hosts, 0
+		hosts, ejected := newWeightedHostSet(1, 1, 1, 1).hosts, 0
 		for i, h := range hosts {
-			h.silence.avoided.Store(i%2 == 0) // whatever it was before
+			h.liveness.avoided.Store(i%2 == 0) // whatever it was before
 			if c.hosts[i] == 's' || c.hosts[i] == 'b' {
-				h.silence.kind.Store(int32(Mute))
+				h.liveness.state.Store(int32(Unresponsive))
 			}
 			if c.hosts[i] == 'e' || c.hosts[i] == 'b' {
 				h.outlier.ejected.Store(true)
 				ejected++
 			}
 		}
-		avoid(hosts, ejected, &compiled.OutlierDetection{BoundsSilence: c.percent > 0, MaxEjectionPercent: c.percent})
+		markAvoidedHosts(hosts, ejected, &compiled.OutlierDetection{LimitsUnresponsive: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
 			got += map[bool]string{true: "a", false: "."}[h.Avoided()]
@@ -415,17 +415,17 @@ func TestWhoIsAvoided(t *testing.T) {
 }
 
 // A zone that fails does not fill the log: twenty lines a minute, and the next one says how many were left out.
-func TestRemarksAreFew(t *testing.T) {
-	watching(t, compiled.Cluster{}, func(w *watched) {
+func TestLivenessLogIsRateLimited(t *testing.T) {
+	withLivenessFixture(t, compiled.Cluster{}, func(w *livenessFixture) {
 		for _, c := range []struct {
-			remarks, lines int
+			changes, lines int
 			left           string
-		}{{maxRemarks + 1, maxRemarks, ""}, {maxRemarks, maxRemarks, "1\n"}, {1, 1, ""}} {
-			for range c.remarks {
-				w.m.remarks.silence(w.first, Answering)
+		}{{maxLivenessLogLines + 1, maxLivenessLogLines, ""}, {maxLivenessLogLines, maxLivenessLogLines, "1\n"}, {1, 1, ""}} {
+			for range c.changes {
+				w.manager.livenessLog.logChange(w.first, Responsive)
 				time.Sleep(time.Second)
 			}
-			_, log := w.told()
+			_, log := w.takeDialsAndLog()
 			if _, left, _ := strings.Cut(log, "further_lines_left_out="); strings.Count(log, "\n") != c.lines || !strings.HasPrefix(left, c.left) || (left == "") != (c.left == "") {
 				t.Errorf("%+v: %s", c, log)
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 // An endpoint that closes its connection with an answer sees it end in order, and not a reset that its logs would complain of.
-func TestConnectionCloseIsNoReset(t *testing.T) {
+func TestConnectionCloseHeaderClosesGracefully(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -33,8 +33,8 @@ func TestConnectionCloseIsNoReset(t *testing.T) {
 		}
 		ended <- err
 	}()
-	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(l.Addr().String(), 1, 0, 0)}})
-	if err := get(c.Hosts()[0]); err != nil {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{newTestEndpoint(l.Addr().String(), 1, 0, 0)}})
+	if err := sendGet(c.Hosts()[0]); err != nil {
 		t.Fatal(err)
 	}
 	if err := <-ended; err != nil {

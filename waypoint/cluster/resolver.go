@@ -27,17 +27,17 @@ func NewResolver(r *net.Resolver) Resolver {
 	if r == nil {
 		r = net.DefaultResolver
 	}
-	return &resolver{dial: r.Dial, strict: r.StrictErrors}
+	return &ttlResolver{dial: r.Dial, strictErrors: r.StrictErrors}
 }
 
-type resolver struct {
-	dial   func(ctx context.Context, network, address string) (net.Conn, error)
-	strict bool
+type ttlResolver struct {
+	dial         func(ctx context.Context, network, address string) (net.Conn, error)
+	strictErrors bool
 }
 
-func (r *resolver) Lookup(ctx context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
-	addrs, ttl, err := r.lookup(ctx, network, host, r.strict)
-	if !gone(err) {
+func (r *ttlResolver) Lookup(ctx context.Context, network, host string) ([]netip.Addr, time.Duration, error) {
+	addrs, ttl, err := r.lookup(ctx, network, host, r.strictErrors)
+	if !isNameNotFound(err) {
 		return addrs, ttl, err
 	}
 	// Package net may say so when one question was answered, and another one, for IPv4 or for a name of the search list, was not.
@@ -45,15 +45,15 @@ func (r *resolver) Lookup(ctx context.Context, network, host string) ([]netip.Ad
 		if network != "ip" && network != family {
 			continue
 		}
-		if addrs, ttl, err = r.lookup(ctx, family, host, true); !gone(err) {
+		if addrs, ttl, err = r.lookup(ctx, family, host, true); !isNameNotFound(err) {
 			break
 		}
 	}
 	return addrs, ttl, err
 }
 
-func (r *resolver) lookup(ctx context.Context, network, host string, strict bool) ([]netip.Addr, time.Duration, error) {
-	heard := &ttl{}
+func (r *ttlResolver) lookup(ctx context.Context, network, host string, strict bool) ([]netip.Addr, time.Duration, error) {
+	recorder := &ttlRecorder{}
 	one := net.Resolver{PreferGo: true, StrictErrors: strict, Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 		dial := r.dial
 		if dial == nil {
@@ -64,29 +64,29 @@ func (r *resolver) lookup(ctx context.Context, network, host string, strict bool
 			return nil, err
 		}
 		if p, ok := c.(net.PacketConn); ok { // by this package net tells UDP from TCP
-			return &packets{listening: listening{Conn: c, heard: heard}, PacketConn: p}, nil
+			return &dnsPacketConn{dnsConn: dnsConn{Conn: c, ttl: recorder}, PacketConn: p}, nil
 		}
-		return &listening{Conn: c, heard: heard, stream: true}, nil
+		return &dnsConn{Conn: c, ttl: recorder, isStream: true}, nil
 	}}
 	addrs, err := one.LookupNetIP(ctx, network, host)
-	return addrs, heard.get(), err
+	return addrs, recorder.get(), err
 }
 
 // ttl is the shortest one of the answers to a look-up: there is one for IPv4 and one for IPv6, at the same time.
-type ttl struct {
+type ttlRecorder struct {
 	mu       sync.Mutex
 	known    bool
 	shortest uint32 // in seconds
 }
 
-func (t *ttl) get() time.Duration {
+func (t *ttlRecorder) get() time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return time.Duration(t.shortest) * time.Second
 }
 
 // hear takes a message of a server. Those that are no answer with addresses, such as those for other names of the search list, say nothing.
-func (t *ttl) hear(b []byte) {
+func (t *ttlRecorder) recordMessage(b []byte) {
 	var p dnsmessage.Parser
 	h, err := p.Start(b)
 	if err != nil || !h.Response || h.RCode != dnsmessage.RCodeSuccess || p.SkipAllQuestions() != nil {
@@ -115,68 +115,68 @@ func (t *ttl) hear(b []byte) {
 }
 
 // listening is a connection to a DNS server.
-type listening struct {
+type dnsConn struct {
 	net.Conn
-	heard  *ttl
-	stream bool
-	got    []byte // of a stream, until a message is whole
+	ttl      *ttlRecorder
+	isStream bool
+	partial  []byte // of a stream, until a message is whole
 }
 
-func (c *listening) Read(b []byte) (int, error) {
+func (c *dnsConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if !c.stream {
-		c.heard.hear(b[:n])
+	if !c.isStream {
+		c.ttl.recordMessage(b[:n])
 		return n, err
 	}
-	c.got = append(c.got, b[:n]...)
-	for len(c.got) >= 2 { // each message follows its length (RFC 1035, 4.2.2)
-		end := 2 + int(binary.BigEndian.Uint16(c.got))
-		if len(c.got) < end {
+	c.partial = append(c.partial, b[:n]...)
+	for len(c.partial) >= 2 { // each message follows its length (RFC 1035, 4.2.2)
+		end := 2 + int(binary.BigEndian.Uint16(c.partial))
+		if len(c.partial) < end {
 			break
 		}
-		c.heard.hear(c.got[2:end])
-		c.got = c.got[end:]
+		c.ttl.recordMessage(c.partial[2:end])
+		c.partial = c.partial[end:]
 	}
 	return n, err
 }
 
 // packets is a connection over UDP. A question without an answer is sent again every second: package net waits for five. Nodes are known to lose one of the
 // questions for IPv4 and IPv6, which leave at the same time, when both make an entry in the table of connections.
-type packets struct {
-	listening
+type dnsPacketConn struct {
+	dnsConn
 	net.PacketConn
-	question []byte
-	deadline time.Time
+	lastQuery []byte
+	deadline  time.Time
 }
 
-const askAgain = time.Second
+const dnsRetransmitInterval = time.Second
 
-func (c *packets) Write(b []byte) (int, error) {
-	c.question = append(c.question[:0], b...)
+func (c *dnsPacketConn) Write(b []byte) (int, error) {
+	c.lastQuery = append(c.lastQuery[:0], b...)
 	return c.Conn.Write(b)
 }
 
-func (c *packets) Read(b []byte) (int, error) {
+func (c *dnsPacketConn) Read(b []byte) (int, error) {
 	for {
-		again := time.Now().Add(askAgain)
-		last := !c.deadline.IsZero() && !again.Before(c.deadline)
+		retryAt := time.Now().Add(dnsRetransmitInterval)
+		last := !c.deadline.IsZero() && !retryAt.Before(c.deadline)
 		if last {
-			again = c.deadline
+			retryAt = c.deadline
 		}
-		if err := c.Conn.SetReadDeadline(again); err != nil {
+		if err := c.Conn.SetReadDeadline(retryAt); err != nil {
 			return 0, err
 		}
-		n, err := c.listening.Read(b)
+		n, err := c.dnsConn.Read(b)
 		if last || !errors.Is(err, os.ErrDeadlineExceeded) {
 			return n, err
 		}
-		if _, err := c.Conn.Write(c.question); err != nil {
+		if _, err := c.Conn.Write(c.lastQuery); err != nil {
 			return 0, err
 		}
 	}
 }
 
-func (c *packets) SetDeadline(t time.Time) error {
+func (c *dnsPacketConn) SetDeadline(t time.Time) error {
 	c.deadline = t
 	return c.Conn.SetDeadline(t)
 }

@@ -19,9 +19,9 @@ import (
 
 // answerer is a DNS server that knows long.example, by way of another name with a shorter TTL. Over UDP its answers are cut off, so
 // that the client comes again over TCP, if truncate is set.
-func answerer(t *testing.T, truncate bool) *net.Resolver {
+func startDNSServer(t *testing.T, truncate bool) *net.Resolver {
 	t.Helper()
-	answer := func(query []byte, cut bool) []byte {
+	respond := func(query []byte, cut bool) []byte {
 		var m dnsmessage.Message
 		if err := m.Unpack(query); err != nil {
 			t.Error(err)
@@ -60,7 +60,7 @@ func answerer(t *testing.T, truncate bool) *net.Resolver {
 			if err != nil {
 				return
 			}
-			_, _ = udp.WriteTo(answer(b[:n], truncate), from) // who gets none asks again
+			_, _ = udp.WriteTo(respond(b[:n], truncate), from) // who gets none asks again
 		}
 	}()
 	go func() {
@@ -79,7 +79,7 @@ func answerer(t *testing.T, truncate bool) *net.Resolver {
 				if _, err := io.ReadFull(c, query); err != nil {
 					return
 				}
-				a := answer(query, false)
+				a := respond(query, false)
 				_, _ = c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(a))), a...)) //nolint:gosec // a short answer
 			}()
 		}
@@ -93,9 +93,9 @@ func answerer(t *testing.T, truncate bool) *net.Resolver {
 	}}
 }
 
-func TestResolverTellsTheShortestTTL(t *testing.T) {
+func TestResolverReturnsShortestTTL(t *testing.T) {
 	for _, truncate := range []bool{false, true} {
-		r := NewResolver(answerer(t, truncate))
+		r := NewResolver(startDNSServer(t, truncate))
 		addrs, ttl, err := r.Lookup(t.Context(), "ip4", "long.example.")
 		if err != nil || ttl != 7*time.Second || !slices.Equal(addrs, []netip.Addr{netip.MustParseAddr("192.0.2.1")}) {
 			t.Errorf("truncated %v: %v for %v, %v", truncate, addrs, ttl, err)
@@ -107,23 +107,23 @@ func TestResolverTellsTheShortestTTL(t *testing.T) {
 }
 
 // lossy loses the first packet.
-type lossy struct {
+type dropFirstConn struct {
 	*net.UDPConn
-	lost bool
+	dropped bool
 }
 
-func (c *lossy) Write(b []byte) (int, error) {
-	if !c.lost {
-		c.lost = true
+func (c *dropFirstConn) Write(b []byte) (int, error) {
+	if !c.dropped {
+		c.dropped = true
 		return len(b), nil
 	}
 	return c.UDPConn.Write(b)
 }
 
 // deaf loses every question for IPv4.
-type deaf struct{ *net.UDPConn }
+type dropIPv4QueryConn struct{ *net.UDPConn }
 
-func (c deaf) Write(b []byte) (int, error) {
+func (c dropIPv4QueryConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil && m.Questions[0].Type == dnsmessage.TypeA {
 		return len(b), nil
@@ -132,9 +132,9 @@ func (c deaf) Write(b []byte) (int, error) {
 }
 
 // A name is only gone when every question about it was answered.
-func TestResolverDoesNotTakeSilenceForAnAnswer(t *testing.T) {
-	r := answerer(t, false)
-	if _, _, err := NewResolver(r).Lookup(t.Context(), "ip", "nobody.example."); !gone(err) {
+func TestResolverTimeoutIsNotNameNotFound(t *testing.T) {
+	r := startDNSServer(t, false)
+	if _, _, err := NewResolver(r).Lookup(t.Context(), "ip", "nobody.example."); !isNameNotFound(err) {
 		t.Errorf("a name that nobody has: %v", err)
 	}
 	dial := r.Dial
@@ -143,25 +143,25 @@ func TestResolverDoesNotTakeSilenceForAnAnswer(t *testing.T) {
 		if err != nil {
 			return nil, err
 		}
-		return deaf{c.(*net.UDPConn)}, nil
+		return dropIPv4QueryConn{c.(*net.UDPConn)}, nil
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if _, _, err := NewResolver(r).Lookup(ctx, "ip", "nobody.example."); err == nil || gone(err) {
+	if _, _, err := NewResolver(r).Lookup(ctx, "ip", "nobody.example."); err == nil || isNameNotFound(err) {
 		t.Errorf("without an answer for IPv4: %v", err)
 	}
 }
 
 // A question that got lost is asked again after a second.
-func TestResolverAsksAgain(t *testing.T) {
-	r := answerer(t, false)
+func TestResolverRetransmitsLostQuery(t *testing.T) {
+	r := startDNSServer(t, false)
 	dial := r.Dial
 	r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		c, err := dial(ctx, network, address)
 		if err != nil {
 			return nil, err
 		}
-		return &lossy{UDPConn: c.(*net.UDPConn)}, nil
+		return &dropFirstConn{UDPConn: c.(*net.UDPConn)}, nil
 	}
 	start := time.Now()
 	addrs, _, err := NewResolver(r).Lookup(t.Context(), "ip", "long.example.")
@@ -172,8 +172,8 @@ func TestResolverAsksAgain(t *testing.T) {
 
 // With respect_dns_ttl a name is looked up again when its TTL has passed, not after dns_refresh_rate; and a request that comes with the
 // cluster waits for the first answer.
-func TestNamesOfAClusterExpire(t *testing.T) {
-	z := newZone(map[string][]string{"a.example": {"192.0.2.1"}})
+func TestDNSClusterRespectsTTL(t *testing.T) {
+	z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
 	z.ttl = 30 * time.Millisecond
 	m := NewManager(Options{Resolver: z})
 	t.Cleanup(m.Close)
@@ -181,7 +181,7 @@ func TestNamesOfAClusterExpire(t *testing.T) {
 		return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []compiled.DNSName{
 			{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}, {Host: "nobody.example", Port: 80}}}}
 	}
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"respects": cluster("respects", true), "does not": cluster("does not", false)}})
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"respects": cluster("respects", true), "does not": cluster("does not", false)}})
 	dial := func(name string) string {
 		h, err := m.Get(name).Pick(&PickContext{})
 		if err != nil {
@@ -206,59 +206,59 @@ func TestNamesOfAClusterExpire(t *testing.T) {
 }
 
 // A name that is gone leaves no endpoint, but for LOGICAL_DNS; a server that does not answer leaves those that were there.
-func TestNameThatIsGone(t *testing.T) {
+func TestDeletedNameRemovesEndpoints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		z := newZone(map[string][]string{"a.example": {"192.0.2.1"}})
+		z := newFakeResolver(map[string][]string{"a.example": {"192.0.2.1"}})
 		m := NewManager(Options{Resolver: z})
 		t.Cleanup(m.Close)
 		cluster := func(name string, keeps bool) *compiled.Cluster {
-			return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepsLast: keeps, Names: []compiled.DNSName{
+			return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepLastAddresses: keeps, Names: []compiled.DNSName{
 				{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}}}
 		}
-		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
 		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
 		// looked waits until each cluster has asked for the name again.
-		looked := func() {
-			before := z.count("a.example")
+		waitForLookups := func() {
+			before := z.lookupCount("a.example")
 			time.Sleep(50 * time.Millisecond)
-			if synctest.Wait(); z.count("a.example") < before+6 {
+			if synctest.Wait(); z.lookupCount("a.example") < before+6 {
 				t.Fatal("nobody asks again")
 			}
 		}
 		if !reaches("strict") || !reaches("logical") {
 			t.Fatal("no endpoint")
 		}
-		z.fail(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
-		if looked(); !reaches("strict") {
+		z.setError(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
+		if waitForLookups(); !reaches("strict") {
 			t.Error("a server that fails takes the endpoint away")
 		}
-		z.fail(nil)
+		z.setError(nil)
 		z.set("a.example")
-		if looked(); reaches("strict") || !reaches("logical") {
+		if waitForLookups(); reaches("strict") || !reaches("logical") {
 			t.Errorf("the name is gone: strict %v, logical %v", reaches("strict"), reaches("logical"))
 		}
 		z.set("a.example", "192.0.2.2")
-		if looked(); !reaches("strict") {
+		if waitForLookups(); !reaches("strict") {
 			t.Error("the name is back")
 		}
 	})
 }
 
 // Before a name counts as gone it is asked for again, by each family that is wanted: package net may have passed over a question that failed.
-func TestResolverAsksEachFamilyAgain(t *testing.T) {
+func TestResolverConfirmsNotFoundPerFamily(t *testing.T) {
 	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
-		r := answerer(t, false)
-		dial, asked := r.Dial, new([2]atomic.Int32)
+		r := startDNSServer(t, false)
+		dial, queries := r.Dial, new([2]atomic.Int32)
 		r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 			c, err := dial(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}
-			return counting{c.(*net.UDPConn), asked}, nil
+			return queryCountingConn{c.(*net.UDPConn), queries}, nil
 		}
 		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
 		for i, family := range []string{"IPv4", "IPv6"} { // a question whose answer is slow is repeated
-			if n := asked[i].Load(); !gone(err) || n < want[i] || want[i] == 0 && n > 0 {
+			if n := queries[i].Load(); !isNameNotFound(err) || n < want[i] || want[i] == 0 && n > 0 {
 				t.Errorf("%s: %d questions for %s, want %d; %v", network, n, family, want[i], err)
 			}
 		}
@@ -266,15 +266,15 @@ func TestResolverAsksEachFamilyAgain(t *testing.T) {
 }
 
 // counting counts the questions for IPv4 and for IPv6.
-type counting struct {
+type queryCountingConn struct {
 	*net.UDPConn
-	asked *[2]atomic.Int32
+	queries *[2]atomic.Int32
 }
 
-func (c counting) Write(b []byte) (int, error) {
+func (c queryCountingConn) Write(b []byte) (int, error) {
 	var m dnsmessage.Message
 	if m.Unpack(b) == nil {
-		c.asked[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
+		c.queries[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
 	}
 	return c.UDPConn.Write(b)
 }

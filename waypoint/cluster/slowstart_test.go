@@ -14,16 +14,16 @@ func TestSlowStart(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
-			lb := compiled.LB{Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1}}
+			lb := compiled.LBConfig{Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1}}
 			push := func(hosts int) {
-				m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(hosts), LB: lb}}})
+				m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(hosts), LB: lb}}})
 			}
 			push(3)
 			time.Sleep(2 * time.Minute)
 			push(4)
 			c := m.Get("c")
 			for _, want := range []float64{0.1 / 3.1, 0.5 / 3.5, 1.0 / 4} {
-				if s := share(t, c, 20000)["10.0.0.4:80"]; s < want-0.02 || s > want+0.02 {
+				if s := pickShares(t, c, 20000)["10.0.0.4:80"]; s < want-0.02 || s > want+0.02 {
 					t.Errorf("policy %d: the new host gets %.3f, want %.3f", policy, s, want)
 				}
 				time.Sleep(30 * time.Second)
@@ -33,11 +33,11 @@ func TestSlowStart(t *testing.T) {
 }
 
 // When all hosts are new they share alike.
-func TestSlowStartOfAll(t *testing.T) {
-	_, c := single(t, &compiled.Cluster{Endpoints: many(3),
-		LB: compiled.LB{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
-	for k, s := range share(t, c, 9000) {
-		if !near(s, 1.0/3) {
+func TestSlowStartWhenAllHostsAreNew(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(3),
+		LB: compiled.LBConfig{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
+	for k, s := range pickShares(t, c, 9000) {
+		if !approxEqual(s, 1.0/3) {
 			t.Errorf("%s gets %.2f", k, s)
 		}
 	}

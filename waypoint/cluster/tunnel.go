@@ -20,14 +20,14 @@ import (
 //
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
-func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
-	h.used.Store(time.Now().UnixNano())
+func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.ConnectRequest) (message.Conn, error) {
+	h.lastUsed.Store(time.Now().UnixNano())
 	open := h.tunnelHTTP1
-	if h.wantsHTTP2(message.HTTP2) {
+	if h.usesHTTP2(message.HTTP2) {
 		open = h.tunnelHTTP2
 	}
 	conn, err := open(ctx, b, t)
-	if _, ok := errors.AsType[*ConnectError](err); ok || err == nil || errors.Is(err, ErrSilent) {
+	if _, ok := errors.AsType[*ConnectError](err); ok || err == nil || errors.Is(err, ErrHostUnreachable) {
 		return conn, err
 	}
 	if denied, ok := errors.AsType[*hbone.StatusError](err); ok {
@@ -38,14 +38,14 @@ func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.Connect) (mes
 }
 
 // tunnelHTTP2 opens the tunnel as a stream of a pooled connection.
-func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
+func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *compiled.ConnectRequest) (message.Conn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.Conn, error) {
-		return h.connect(ctx, purpose{binding: b, protocol: "h2"})
+		return h.connect(ctx, dialParams{binding: b, protocol: "h2"})
 	}
 	for {
-		stream, _, err := h.pool2().open(ctx, "tunnel|"+h.Key+b.key(), dial, poolConfig{
-			http2: cfg.HTTP2, heads: cfg.Heads, idle: cfg.IdleTimeout,
+		stream, _, err := h.http2Pool().open(ctx, "tunnel|"+h.Key+b.poolKey(), dial, poolConfig{
+			http2: cfg.HTTP2, headerOptions: cfg.Headers, idleTimeout: cfg.IdleTimeout,
 			maxRequests: cfg.MaxRequests, maxAge: cfg.MaxConnectionDuration,
 		})
 		if err != nil {
@@ -61,8 +61,8 @@ func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *compiled.Connect)
 }
 
 // tunnelHTTP1 opens the tunnel on a new connection.
-func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
-	conn, err := h.connect(ctx, purpose{binding: b, protocol: "http/1.1"})
+func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *compiled.ConnectRequest) (message.Conn, error) {
+	conn, err := h.connect(ctx, dialParams{binding: b, protocol: "http/1.1"})
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *compiled.Connect)
 
 // requestTunnel sends the request that opens a tunnel and reads the response
 // headers.
-func requestTunnel(s message.Stream, t *compiled.Connect) error {
+func requestTunnel(s message.Stream, t *compiled.ConnectRequest) error {
 	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
 	if t.UsePost {
 		head.Method, head.Path = http.MethodPost, "/"
@@ -99,7 +99,7 @@ func requestTunnel(s message.Stream, t *compiled.Connect) error {
 		switch {
 		case err != nil:
 			return err
-		case head.Informational():
+		case head.IsInformational():
 		case head.Status/100 != 2:
 			return &hbone.StatusError{Status: head.Status}
 		case end:

@@ -9,25 +9,25 @@ import (
 // warming is the state of an EDS cluster whose first endpoints have not arrived.
 // Requests for the cluster wait for them, so a push that adds a cluster and
 // routes to it fails no request and delays no other Service.
-type warming struct {
+type warmingState struct {
 	done     chan struct{} // closed when the cluster is warm or removed
 	deadline time.Time
 }
 
 // nextWarming returns the warming state for the configuration cfg, or nil if the
 // cluster is not warming. last is the current state.
-func (c *Cluster) nextWarming(last *warming, cfg *compiled.Cluster) *warming {
+func (c *Cluster) nextWarming(last *warmingState, cfg *compiled.Cluster) *warmingState {
 	switch {
-	case cfg.Warm || c.m.opts.WarmTimeout == 0:
+	case cfg.Warm || c.manager.opts.WarmTimeout == 0:
 		return nil
 	case last != nil:
 		return last
 	}
-	return &warming{done: make(chan struct{}), deadline: time.Now().Add(c.m.opts.WarmTimeout)}
+	return &warmingState{done: make(chan struct{}), deadline: time.Now().Add(c.manager.opts.WarmTimeout)}
 }
 
 // wait blocks until the cluster is warm or the deadline has passed.
-func (w *warming) wait() {
+func (w *warmingState) wait() {
 	select {
 	case <-w.done:
 	case <-time.After(time.Until(w.deadline)):

@@ -16,24 +16,24 @@ type Cluster struct {
 	Name string
 	// Internal is set when the cluster's only endpoint is an internal listener that dispatches (main_internal): a tunnel that
 	// is routed here goes on inside the process.
-	Internal *Dispatch
+	InternalListener *InternalListener
 	// Endpoints by priority, then in the order of the config. nil until the cluster's first assignment came (Warm is false).
 	Endpoints []*Endpoint
 	// Warm: the assignment has arrived (EDS), or none is needed.
 	Warm bool
 	// Drop is the part of the requests that are refused on purpose, of 1 (policy.drop_overloads of the assignment).
-	Drop float64
+	DropFraction float64
 	// OriginalDst is set for clusters whose endpoint is the tunnel's own destination.
 	OriginalDst *OriginalDst
 	// DNS names to resolve, for clusters of type STRICT_DNS and LOGICAL_DNS.
 	DNS *DNS
 	// Dynamic is set for clusters whose endpoints are the names that clients ask for.
-	Dynamic *Dynamic
+	DynamicDNS *DynamicDNS
 
-	ConnectTimeout time.Duration // Envoy's default is 5 s
-	LB             LB
-	Limits         CircuitBreakers
-	Outlier        *OutlierDetection
+	ConnectTimeout  time.Duration // Envoy's default is 5 s
+	LB              LBConfig
+	CircuitBreakers CircuitBreakers
+	Outlier         *OutlierDetection
 
 	// Protocol of HTTP requests to the endpoints.
 	Protocol    Protocol
@@ -44,15 +44,15 @@ type Cluster struct {
 	// MaxStreamDuration bounds an attempt, from its connection to its last byte; 0: nothing does.
 	MaxStreamDuration time.Duration
 	// HTTP2 is what http2_protocol_options says of connections to the endpoints.
-	HTTP2 HTTP2
+	HTTP2 HTTP2Settings
 	// Heads is what holds for the heads of answers.
-	Heads AnswerHeads
+	Headers UpstreamHeaderOptions
 	// AutoSNI: the SNI is the host of the request's authority; AutoSANValidation: the certificate must have that name.
 	AutoSNI, AutoSANValidation bool
 	// SNIHeader is a header, in lower case, whose value takes the authority's place for these two; "": none.
 	SNIHeader string
 	// TellsClient: a PROXY header says who the client is, so that a connection belongs to one client.
-	TellsClient bool
+	SendsProxyHeader bool
 
 	// AltStatName is how logs and spans call the cluster, if it is not empty.
 	AltStatName string
@@ -60,18 +60,20 @@ type Cluster struct {
 	Service  telemetry.Service
 	Metadata *corev3.Metadata
 
-	Refused error
+	ConfigErr error
 }
 
 // Binds tells whether a connection to the cluster is made for one name or one client, rather than for all requests.
-func (c *Cluster) Binds() bool { return c.AutoSNI || c.AutoSANValidation || c.TellsClient }
+func (c *Cluster) NeedsDedicatedConns() bool {
+	return c.AutoSNI || c.AutoSANValidation || c.SendsProxyHeader
+}
 
 // AnswerHeads says what heads endpoints may answer with, and how names are written to them in HTTP/1.1.
-type AnswerHeads struct {
+type UpstreamHeaderOptions struct {
 	// MaxBytes (max_response_headers_kb) and MaxFields (max_headers_count) bound a head. 0: Envoy's defaults, which are 80 KiB in HTTP/1.1,
 	// 60 KiB in HTTP/2, and 100 fields.
-	MaxBytes, MaxFields int
-	Case                header.Case // header_key_format
+	MaxBytes, MaxCount int
+	Case               header.CaseFormat // header_key_format
 }
 
 // Protocol says how HTTP requests are sent upstream (HttpProtocolOptions).
@@ -89,7 +91,7 @@ type Endpoint struct {
 	// Key identifies the endpoint within its cluster across pushes; load-balancer and health state hang on it.
 	Key string
 	// Display is the endpoint as access logs and /clusters print it: "10.0.0.1:80" or "envoy://connect_originate/10.0.0.1:80".
-	Display string
+	DisplayName string
 	// Address is the application's address (the pod's), for peer metadata; not valid if it is a name.
 	Address  netip.AddrPort
 	Health   Health
@@ -105,9 +107,9 @@ type Endpoint struct {
 	// Workload is metadata istio.workload: "name;namespace;canonical name;revision;cluster".
 	Workload string
 	// Remote tells that the address is that of a gateway into another network, and not the application's.
-	Remote   bool
-	Metadata *corev3.Metadata
-	Refused  error
+	ViaNetworkGateway bool
+	Metadata          *corev3.Metadata
+	ConfigErr         error
 }
 
 // Locality is config.core.v3.Locality.
@@ -128,26 +130,26 @@ const (
 type Hop struct {
 	Dial string // "ip:port", TCP
 	// Also are further addresses of the same endpoint, which are tried in turn when Dial can't be reached.
-	Also []string
+	FallbackAddrs []string
 	// Chosen: a client has chosen the endpoint, by its name. Addresses that only this proxy can reach are not dialled for it.
-	Chosen  bool
-	TLS     *ClientTLS
-	Connect *Connect
-	Proxy   ProxyProtocol
+	ClientChosen  bool
+	TLS           *ClientTLS
+	Connect       *ConnectRequest
+	ProxyProtocol ProxyProtocol
 	// HTTP2 and IdleTimeout are those of the cluster that the hop's connection belongs to (Connect only).
-	HTTP2       HTTP2
+	HTTP2       HTTP2Settings
 	IdleTimeout time.Duration
 	// MaxRequests per connection (Connect only); 0: no limit; 1: a connection per tunnel (double HBONE).
 	MaxRequests uint32
 }
 
 // Connect is an HTTP/2 CONNECT; what comes after it runs inside the tunnel.
-type Connect struct {
+type ConnectRequest struct {
 	Authority string
 	Headers   []header.Field
 	UsePost   bool
 	// Told asks for what the answer says of the workload at the far end.
-	Told bool
+	WantsPeerInfo bool
 	// Cluster is the name of the cluster that the tunnel's connection belongs to, for logs and stats.
 	Cluster string
 }
@@ -167,25 +169,25 @@ type OriginalDst struct {
 	// Hops builds the hops for a destination.
 	Hops func(dst netip.AddrPort) []Hop
 	// Display renders it.
-	Display func(dst netip.AddrPort) string
+	DisplayName func(dst netip.AddrPort) string
 }
 
 // DNS is what a DNS cluster resolves.
 type DNS struct {
-	Names       []DNSName
-	RefreshRate time.Duration // Envoy's default is 5 s; istiod sends 60 s
-	Jitter      time.Duration // a random time up to this one is added to each pause
-	Family      clusterv3.Cluster_DnsLookupFamily
-	RespectTTL  bool // an answer holds for its TTL, if it has one, rather than for RefreshRate
-	KeepsLast   bool // a name that is gone keeps the addresses that it had, as in Envoy's LOGICAL_DNS
+	Names             []DNSName
+	RefreshRate       time.Duration // Envoy's default is 5 s; istiod sends 60 s
+	Jitter            time.Duration // a random time up to this one is added to each pause
+	Family            clusterv3.Cluster_DnsLookupFamily
+	RespectTTL        bool // an answer holds for its TTL, if it has one, rather than for RefreshRate
+	KeepLastAddresses bool // a name that is gone keeps the addresses that it had, as in Envoy's LOGICAL_DNS
 }
 
 // Dynamic says how the name that a client asks for becomes an endpoint (DnsCacheConfig).
-type Dynamic struct {
+type DynamicDNS struct {
 	// Under is a wildcard such as "*.example.com": no other names are looked up. "": any.
-	Under string
+	HostWildcard string
 	// Port is that of names which come without one.
-	Port uint16
+	DefaultPort uint16
 	// Hops follow the dial.
 	Hops   []Hop
 	Family clusterv3.Cluster_DnsLookupFamily
@@ -193,9 +195,9 @@ type Dynamic struct {
 	// and for failures.
 	Refresh, MinRefresh time.Duration
 	Timeout             time.Duration // of a look-up; Envoy's default is 5 s
-	Forget              time.Duration // a name that nobody has asked for in this time is forgotten; Envoy's default is 5 min
+	HostTTL             time.Duration // a name that nobody has asked for in this time is forgotten; Envoy's default is 5 min
 	MaxNames            int           // that are remembered; Envoy's default is 1024
-	MaxWaiting          int           // requests that wait for a look-up; Envoy's default is 1024
+	MaxPendingRequests  int           // requests that wait for a look-up; Envoy's default is 1024
 }
 
 // DNSName is an endpoint whose address is a name.
@@ -206,23 +208,23 @@ type DNSName struct {
 }
 
 // LB is the load-balancing policy.
-type LB struct {
-	Policy         LBPolicy
-	ChoiceCount    uint32  // LEAST_REQUEST; default 2
-	PanicThreshold float64 // percent; Envoy's default is 50, istiod sends 0
-	MinRingSize    uint64
-	MaglevTable    uint64
+type LBConfig struct {
+	Policy          LBPolicy
+	ChoiceCount     uint32  // LEAST_REQUEST; default 2
+	PanicThreshold  float64 // percent; Envoy's default is 50, istiod sends 0
+	MinRingSize     uint64
+	MaglevTableSize uint64
 	// LocalityWeighted: pick a locality by weight first.
 	LocalityWeighted bool
 	// SlowStart is for LEAST_REQUEST, ROUND_ROBIN and ByLoad; nil: a new endpoint gets its full share at once.
 	SlowStart *SlowStart
 	// Loads is set for ByLoad.
-	Loads *LoadReports
+	LoadReports *LoadReportConfig
 }
 
 // LoadReports says what weight an endpoint has by its load reports: requests per second / (how busy it is + ErrorPenalty × errors per
 // request). An endpoint without a weight has the median of the others.
-type LoadReports struct {
+type LoadReportConfig struct {
 	// Blackout is how long an endpoint has to have reported before its weight counts; Envoy's default is 10 s.
 	Blackout time.Duration
 	// Expiration is the time without a report after which a weight counts no more; Envoy's default is 3 min.
@@ -256,7 +258,7 @@ const (
 	Maglev
 	ClusterProvided
 	// ByLoad is client_side_weighted_round_robin: endpoints in turn, by weights that their own load reports give them.
-	ByLoad
+	ClientSideWRR
 )
 
 // CircuitBreakers is the default-priority threshold; 4294967295 means no limit, Envoy's default is 1024 (3 retries).
@@ -285,9 +287,9 @@ type OutlierDetection struct {
 	BaseEjectionTime              time.Duration
 	MaxEjectionTime               time.Duration
 	MaxEjectionPercent            uint32
-	BoundsSilence                 bool // max_ejection_percent is set: it bounds how many endpoints are avoided because they are silent, too
+	LimitsUnresponsive            bool // max_ejection_percent is set: it bounds how many endpoints are avoided because they are silent, too
 	// Errors are the statuses of answers that count as errors; nil: those from 500 on.
-	Errors []int
+	ErrorStatuses []int
 	// FailurePercentage is nil unless endpoints are ejected for it.
 	FailurePercentage *FailurePercentage
 }

@@ -4,10 +4,10 @@ import "strings"
 
 // Identities are names of workloads as AuthorizationPolicy has them in principals: "cluster.local/ns/ingress/sa/gateway", with a "*" for
 // the beginning or the end, or alone. nil are all, also who has no name.
-type Identities []string
+type IdentityPatterns []string
 
 // Include tells whether an identity, spiffe:// and a name, is one of them. It does not allocate.
-func (ids Identities) Include(identity string) bool {
+func (ids IdentityPatterns) Matches(identity string) bool {
 	if ids == nil {
 		return true
 	}

@@ -2,22 +2,22 @@ package compiled
 
 import "testing"
 
-func TestIdentities(t *testing.T) {
+func TestIdentityPatternsMatch(t *testing.T) {
 	const gateway, web = "spiffe://cluster.local/ns/ingress/sa/gateway", "spiffe://cluster.local/ns/shop/sa/web"
 	for _, c := range []struct {
-		ids          Identities
+		ids          IdentityPatterns
 		gateway, web bool
-		nobody       bool
+		anonymous    bool
 	}{
 		{nil, true, true, true},
-		{Identities{}, false, false, false},
-		{Identities{"cluster.local/ns/ingress/sa/gateway"}, true, false, false},
-		{Identities{"cluster.local/ns/ingress/sa/gate"}, false, false, false},
-		{Identities{"cluster.local/ns/ingress/*"}, true, false, false},
-		{Identities{"other", "*/sa/gateway"}, true, false, false},
-		{Identities{"*"}, true, true, false},
+		{IdentityPatterns{}, false, false, false},
+		{IdentityPatterns{"cluster.local/ns/ingress/sa/gateway"}, true, false, false},
+		{IdentityPatterns{"cluster.local/ns/ingress/sa/gate"}, false, false, false},
+		{IdentityPatterns{"cluster.local/ns/ingress/*"}, true, false, false},
+		{IdentityPatterns{"other", "*/sa/gateway"}, true, false, false},
+		{IdentityPatterns{"*"}, true, true, false},
 	} {
-		if got := [3]bool{c.ids.Include(gateway), c.ids.Include(web), c.ids.Include("")}; got != [3]bool{c.gateway, c.web, c.nobody} {
+		if got := [3]bool{c.ids.Matches(gateway), c.ids.Matches(web), c.ids.Matches("")}; got != [3]bool{c.gateway, c.web, c.anonymous} {
 			t.Errorf("%q: %v", c.ids, got)
 		}
 	}

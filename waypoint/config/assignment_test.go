@@ -18,10 +18,10 @@ import (
 )
 
 // crowd is the assignment of the sample's service, with n endpoints in two localities.
-func crowd(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
+func newLargeAssignment(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	tb.Helper()
 	cla := &endpointv3.ClusterLoadAssignment{}
-	if err := proto.Unmarshal(samples(tb).Endpoints[hello5000].Raw, cla); err != nil {
+	if err := proto.Unmarshal(loadSamples(tb).Endpoints[hello5000].Raw, cla); err != nil {
 		tb.Fatal(err)
 	}
 	one := cla.Endpoints[0].LbEndpoints[0]
@@ -42,7 +42,7 @@ func crowd(tb testing.TB, n int) *endpointv3.ClusterLoadAssignment {
 	return cla
 }
 
-func serialise(tb testing.TB, m proto.Message) Resource {
+func marshalResource(tb testing.TB, m proto.Message) Resource {
 	tb.Helper()
 	raw, err := proto.Marshal(m)
 	if err != nil {
@@ -52,11 +52,11 @@ func serialise(tb testing.TB, m proto.Message) Resource {
 }
 
 // A push about a large service makes the endpoints anew that have changed, whatever their order, and the outcome is that of a waypoint that starts with it.
-func TestEndpointsOfALargeServiceChange(t *testing.T) {
+func TestLargeAssignmentRecompilesOnlyChangedEndpoints(t *testing.T) {
 	for _, push := range []struct {
-		what   string
-		change func(*endpointv3.ClusterLoadAssignment)
-		anew   int
+		name       string
+		change     func(*endpointv3.ClusterLoadAssignment)
+		recompiled int
 	}{
 		{"nothing", func(*endpointv3.ClusterLoadAssignment) {}, 0},
 		{"one has another weight", func(a *endpointv3.ClusterLoadAssignment) {
@@ -77,14 +77,14 @@ func TestEndpointsOfALargeServiceChange(t *testing.T) {
 			a.Endpoints[1].LbEndpoints[2].GetEndpoint().GetAddress().GetEnvoyInternalAddress().AddressNameSpecifier = &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: "none"}
 		}, 1},
 	} {
-		res, cla := samples(t), crowd(t, 1000)
-		res.Endpoints[hello5000] = serialise(t, cla)
-		c, check := New(doubles()), NewChecker()
+		res, cla := loadSamples(t), newLargeAssignment(t, 1000)
+		res.Endpoints[hello5000] = marshalResource(t, cla)
+		c, check := New(fakeOptions()), NewChecker()
 		before, _ := c.Compile(res)
 		push.change(cla)
-		r, problems := check.Accept(TypeEndpoint, hello5000, serialise(t, cla), Resource{})
+		r, problems := check.Accept(TypeEndpoint, hello5000, marshalResource(t, cla), Resource{})
 		if len(problems) > 0 {
-			t.Fatal(push.what, problems)
+			t.Fatal(push.name, problems)
 		}
 		res.Endpoints[hello5000] = r
 		now, report := c.CompileChanged(res, Changes{TypeEndpoint: {hello5000}}), c.Report()
@@ -93,52 +93,52 @@ func TestEndpointsOfALargeServiceChange(t *testing.T) {
 		for _, ep := range before.Clusters[hello5000].Endpoints {
 			old[ep] = true
 		}
-		anew := 0
+		recompiled := 0
 		for _, ep := range now.Clusters[hello5000].Endpoints {
 			if !old[ep] {
-				anew++
+				recompiled++
 			}
 		}
-		if anew != push.anew {
-			t.Errorf("%s: %d endpoints are made anew, want %d", push.what, anew, push.anew)
+		if recompiled != push.recompiled {
+			t.Errorf("%s: %d endpoints are made anew, want %d", push.name, recompiled, push.recompiled)
 		}
-		large := largeAssignment
-		largeAssignment = len(r.Raw) + 1 // it is not taken apart
-		want, wantReport := New(doubles()).Compile(res)
-		largeAssignment = large
-		if dump(now) != dump(want) {
-			t.Errorf("%s: it is not what the resources say:\n%s", push.what, firstDifference(dump(want), dump(now)))
+		large := largeAssignmentBytes
+		largeAssignmentBytes = len(r.Raw) + 1 // it is not taken apart
+		want, wantReport := New(fakeOptions()).Compile(res)
+		largeAssignmentBytes = large
+		if dumpConfig(now) != dumpConfig(want) {
+			t.Errorf("%s: it is not what the resources say:\n%s", push.name, firstDifference(dumpConfig(want), dumpConfig(now)))
 		}
-		if report.Counts != wantReport.Counts || fmt.Sprint(report.Refusals) != fmt.Sprint(wantReport.Refusals) {
-			t.Errorf("%s: the report is %v %v, want %v %v", push.what, report.Counts, report.Refusals, wantReport.Counts, wantReport.Refusals)
+		if report.Counts != wantReport.Counts || fmt.Sprint(report.FailedParts) != fmt.Sprint(wantReport.FailedParts) {
+			t.Errorf("%s: the report is %v %v, want %v %v", push.name, report.Counts, report.FailedParts, wantReport.Counts, wantReport.FailedParts)
 		}
 	}
 }
 
 // Endpoints that are made already know the way that they were made with. When that changes, they are made anew.
-func TestLargeServiceFollowsItsWay(t *testing.T) {
-	res := samples(t)
-	res.Endpoints[hello5000] = serialise(t, crowd(t, 1000))
-	c := New(doubles())
+func TestLargeAssignmentRecompilesOnForwarderChange(t *testing.T) {
+	res := loadSamples(t)
+	res.Endpoints[hello5000] = marshalResource(t, newLargeAssignment(t, 1000))
+	c := New(fakeOptions())
 	c.Compile(res)
 	delete(res.Listeners, "connect_originate")
-	res.Endpoints[hello5000] = serialise(t, crowd(t, 998))
+	res.Endpoints[hello5000] = marshalResource(t, newLargeAssignment(t, 998))
 	p := c.CompileChanged(res, Changes{TypeEndpoint: {hello5000}, TypeListener: {"connect_originate"}})
 	for _, ep := range p.Clusters[hello5000].Endpoints {
-		if ep.Refused == nil {
+		if ep.ConfigErr == nil {
 			t.Fatal("an endpoint still has its way")
 		}
 	}
 }
 
 // What is wrong with one of many endpoints is said as of few.
-func TestBadEndpointOfALargeService(t *testing.T) {
-	cla := crowd(t, 1000)
+func TestLargeAssignmentReportsInvalidEndpoint(t *testing.T) {
+	cla := newLargeAssignment(t, 1000)
 	cla.Endpoints[1].LbEndpoints[4].HostIdentifier = &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
 		Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{Address: "a name", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80}}}}}}
 	check := NewChecker()
 	for range 2 { // the good ones are known the second time
-		problems := check.check(TypeEndpoint, hello5000, serialise(t, cla).Raw)
+		problems := check.checkRaw(TypeEndpoint, hello5000, marshalResource(t, cla).Raw)
 		if len(problems) != 1 || !strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
 		}
@@ -146,21 +146,21 @@ func TestBadEndpointOfALargeService(t *testing.T) {
 }
 
 // One endpoint of a large service changes.
-func BenchmarkOneOfManyEndpoints(b *testing.B) {
+func BenchmarkLargeAssignmentUpdate(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res, cla := samples(b), crowd(b, n)
+			res, cla := loadSamples(b), newLargeAssignment(b, n)
 			var versions [2]Resource
 			for i := range versions {
 				cla.Endpoints[0].LbEndpoints[n/4].LoadBalancingWeight = wrapperspb.UInt32(uint32(i + 1))
-				versions[i] = serialise(b, cla)
+				versions[i] = marshalResource(b, cla)
 			}
-			c, check := New(doubles()), NewChecker()
+			c, check := New(fakeOptions()), NewChecker()
 			res.Endpoints[hello5000] = versions[1]
 			c.Compile(res)
 			check.Accept(TypeEndpoint, hello5000, versions[1], Resource{})
 			b.ReportAllocs()
-			cpu(b)
+			reportCPUTime(b)
 			for i := 0; b.Loop(); i++ {
 				r, problems := check.Accept(TypeEndpoint, hello5000, versions[i%2], res.Endpoints[hello5000])
 				if len(problems) > 0 {

@@ -19,11 +19,11 @@ import (
 )
 
 // mesh makes n services out of the sample's: each has one HTTP port, a chain, a cluster and two endpoints.
-func mesh(tb testing.TB, n int) Resources {
+func generateMesh(tb testing.TB, n int) Resources {
 	tb.Helper()
-	res := samples(tb)
+	res := loadSamples(tb)
 	const host = "helloworld.default.svc.cluster.local"
-	rest, chains, err := apart(res.Listeners["main_internal"].Raw)
+	rest, chains, err := splitRawListener(res.Listeners["main_internal"].Raw)
 	if err != nil {
 		tb.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func mesh(tb testing.TB, n int) Resources {
 		if err != nil {
 			tb.Fatal(err)
 		}
-		out = protowire.AppendBytes(protowire.AppendTag(out, chainsField, protowire.BytesType), swap(c))
+		out = protowire.AppendBytes(protowire.AppendTag(out, filterChainsField, protowire.BytesType), swap(c))
 		res.Clusters[name] = Resource{Raw: swap(cluster)}
 		res.Endpoints[name] = Resource{Raw: swap(cla)}
 		m := proto.Clone(one).(*matcherv3.IPMatcher_IPRangeMatcher)
@@ -83,18 +83,18 @@ func mesh(tb testing.TB, n int) Resources {
 }
 
 // apart returns a serialised listener without its chains, and these.
-func apart(raw []byte) (*listenerv3.Listener, [][]byte, error) {
+func splitRawListener(raw []byte) (*listenerv3.Listener, [][]byte, error) {
 	l, fields, err := splitListener([][]byte{raw}, nil)
 	var chains [][]byte
 	for _, c := range fields {
-		chains = append(chains, c.raw())
+		chains = append(chains, c.message())
 	}
 	return l, chains, err
 }
 
 // byFields makes a large resource of one, as the xDS client does: its fields, which are the same memory as equal ones in known. What is no
 // message stays as it is.
-func byFields(r Resource, known map[string][]byte) Resource {
+func splitIntoFields(r Resource, known map[string][]byte) Resource {
 	var fields [][]byte
 	for raw := r.Raw; len(raw) > 0; {
 		_, _, n := protowire.ConsumeField(raw)
@@ -106,30 +106,30 @@ func byFields(r Resource, known map[string][]byte) Resource {
 		}
 		fields, raw = append(fields, known[string(raw[:n])]), raw[n:]
 	}
-	return Resource{Fields: fields}
+	return Resource{RawFields: fields}
 }
 
 func TestMeshCompiles(t *testing.T) {
-	p, rep := New(doubles()).Compile(mesh(t, 300))
-	if len(rep.Refusals) > 0 || len(p.Clusters) < 300 {
-		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.Refusals)
+	p, rep := New(fakeOptions()).Compile(generateMesh(t, 300))
+	if len(rep.FailedParts) > 0 || len(p.Clusters) < 300 {
+		t.Errorf("%d clusters, refused: %v", len(p.Clusters), rep.FailedParts)
 	}
-	if m := chainsOf(p); len(m) != 300 {
+	if m := chainsByName(p); len(m) != 300 {
 		t.Errorf("%d chains", len(m))
 	}
 }
 
-func BenchmarkFirst(b *testing.B) {
+func BenchmarkInitialCompile(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := mesh(b, n)
-			cpu(b)
+			res := generateMesh(b, n)
+			reportCPUTime(b)
 			var keep []any
 			for range b.N {
 				runtime.GC()
 				var before, after runtime.MemStats
 				runtime.ReadMemStats(&before)
-				c := New(doubles())
+				c := New(fakeOptions())
 				p, _ := c.Compile(res)
 				b.StopTimer()
 				runtime.GC()
@@ -143,15 +143,15 @@ func BenchmarkFirst(b *testing.B) {
 	}
 }
 
-func BenchmarkOneEndpoint(b *testing.B) {
+func BenchmarkEndpointChange(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := mesh(b, n)
-			c := New(doubles())
+			res := generateMesh(b, n)
+			c := New(fakeOptions())
 			c.Compile(res)
 			name := strings.ReplaceAll(hello5000, "helloworld", "hellow0007")
 			two := res.Endpoints[name]
-			cpu(b)
+			reportCPUTime(b)
 			for i := range b.N {
 				res.Endpoints[name] = Resource{Raw: two.Raw[:len(two.Raw)*(i%2)]}
 				c.CompileChanged(res, Changes{TypeEndpoint: {name}})
@@ -161,7 +161,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 }
 
 // used is the processor time of this process: on a machine with other work, all that says something.
-func used() time.Duration {
+func processCPUTime() time.Duration {
 	var r syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
 		panic(err)
@@ -170,34 +170,34 @@ func used() time.Duration {
 }
 
 // cpu reports the processor time of each operation from now on.
-func cpu(b *testing.B) {
+func reportCPUTime(b *testing.B) {
 	b.ResetTimer()
-	began := used()
-	b.Cleanup(func() { b.ReportMetric(float64(used()-began)/float64(b.N)/1e6, "cpu-ms/op") })
+	began := processCPUTime()
+	b.Cleanup(func() { b.ReportMetric(float64(processCPUTime()-began)/float64(b.N)/1e6, "cpu-ms/op") })
 }
 
 // A service more: the listener comes again as a whole, then the cluster's endpoints.
-func BenchmarkOneService(b *testing.B) {
+func BenchmarkServiceChange(b *testing.B) {
 	const n = 10_000
-	for _, what := range []string{"check", "compile"} {
-		b.Run(what, func(b *testing.B) {
-			more := mesh(b, n+1)
-			fewer := mesh(b, n)
+	for _, stage := range []string{"check", "compile"} {
+		b.Run(stage, func(b *testing.B) {
+			more := generateMesh(b, n+1)
+			fewer := generateMesh(b, n)
 			name := strings.ReplaceAll(hello5000, "helloworld", fmt.Sprintf("hellow%04x", n))
 			known := map[string][]byte{}
 			for _, res := range []Resources{more, fewer} {
-				res.Listeners["main_internal"] = byFields(res.Listeners["main_internal"], known)
+				res.Listeners["main_internal"] = splitIntoFields(res.Listeners["main_internal"], known)
 			}
-			check, c := NewChecker(), New(doubles())
+			check, c := NewChecker(), New(fakeOptions())
 			check.Accept(TypeListener, "main_internal", fewer.Listeners["main_internal"], Resource{})
 			c.Compile(fewer)
-			cpu(b)
+			reportCPUTime(b)
 			for i := range b.N {
 				res, before := more, fewer
 				if i%2 == 1 {
 					res, before = fewer, more
 				}
-				if what == "check" {
+				if stage == "check" {
 					check.Accept(TypeListener, "main_internal", res.Listeners["main_internal"], before.Listeners["main_internal"])
 				} else {
 					c.CompileChanged(res, Changes{TypeListener: {"main_internal"}, TypeCluster: {name}, TypeEndpoint: {name}})
@@ -207,25 +207,25 @@ func BenchmarkOneService(b *testing.B) {
 	}
 }
 
-func BenchmarkOneEndpointUnsaid(b *testing.B) {
-	res := mesh(b, 10000)
-	c := New(doubles())
+func BenchmarkCompileUnchanged(b *testing.B) {
+	res := generateMesh(b, 10000)
+	c := New(fakeOptions())
 	c.Compile(res)
-	cpu(b)
+	reportCPUTime(b)
 	for range b.N {
 		c.Compile(res)
 	}
 }
 
-func BenchmarkOneChain(b *testing.B) {
+func BenchmarkChainChange(b *testing.B) {
 	for _, n := range []int{1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			res := mesh(b, n)
-			c := New(doubles())
+			res := generateMesh(b, n)
+			c := New(fakeOptions())
 			c.Compile(res)
 			raw := res.Listeners["main_internal"].Raw
 			other := []byte(strings.Replace(string(raw), "allow-get", "allow-put", 1))
-			cpu(b)
+			reportCPUTime(b)
 			for i := range b.N {
 				if i%2 == 0 {
 					res.Listeners["main_internal"] = Resource{Raw: other}

@@ -12,17 +12,17 @@ import (
 
 // However the resources came to be what they are, with what is said to have changed or without, the outcome is that of a first
 // Compile of them.
-func TestHistoryDoesNotMatter(t *testing.T) {
-	base := samples(t)
+func TestIncrementalCompileMatchesFreshCompile(t *testing.T) {
+	base := loadSamples(t)
 	r := rand.New(rand.NewPCG(1, 2))
 	res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
-	told, untold := New(doubles()), New(doubles())
-	told.forgetful, untold.forgetful = true, true
-	told.Compile(res)
-	untold.Compile(res)
-	for step := range tries(300) {
+	hinted, unhinted := New(fakeOptions()), New(fakeOptions())
+	hinted.disableLastGood, unhinted.disableLastGood = true, true
+	hinted.Compile(res)
+	unhinted.Compile(res)
+	for step := range trialCount(300) {
 		typeURL := []string{TypeListener, TypeCluster, TypeEndpoint}[r.IntN(3)]
-		set, full := res.Of(typeURL, false), base.Of(typeURL, false)
+		set, full := res.ByType(typeURL, false), base.ByType(typeURL, false)
 		names := slices.Sorted(maps.Keys(full))
 		name := names[r.IntN(len(names))]
 		switch r.IntN(3) {
@@ -33,33 +33,33 @@ func TestHistoryDoesNotMatter(t *testing.T) {
 		case 2:
 			set[name] = Resource{Raw: full[name].Raw[:r.IntN(len(full[name].Raw))]}
 		}
-		a, ra := told.CompileChanged(res, Changes{typeURL: {name}}), told.Report()
-		b, rb := untold.Compile(res)
-		fresh := New(doubles())
+		a, ra := hinted.CompileChanged(res, Changes{typeURL: {name}}), hinted.Report()
+		b, rb := unhinted.Compile(res)
+		fresh := New(fakeOptions())
 		c, rc := fresh.Compile(res)
-		faultsAreAll(t, told)
-		faultsAreAll(t, untold)
-		if dump(a) != dump(c) || dump(b) != dump(c) {
-			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name, firstDifference(dump(c), dump(a)), firstDifference(dump(c), dump(b)))
+		checkFaultsComplete(t, hinted)
+		checkFaultsComplete(t, unhinted)
+		if dumpConfig(a) != dumpConfig(c) || dumpConfig(b) != dumpConfig(c) {
+			t.Fatalf("step %d, %s %s: the program differs:\n%s\n%s", step, typeURL, name, firstDifference(dumpConfig(c), dumpConfig(a)), firstDifference(dumpConfig(c), dumpConfig(b)))
 		}
 		for _, x := range []*Report{ra, rb} {
-			if x.Counts != rc.Counts || !reflect.DeepEqual(x.Entries, rc.Entries) || !reflect.DeepEqual(x.Refusals, rc.Refusals) || !reflect.DeepEqual(x.Notes, rc.Notes) {
+			if x.Counts != rc.Counts || !reflect.DeepEqual(x.UnsupportedFields, rc.UnsupportedFields) || !reflect.DeepEqual(x.FailedParts, rc.FailedParts) || !reflect.DeepEqual(x.Notes, rc.Notes) {
 				t.Fatalf("step %d, %s %s: the report differs:\n%s", step, typeURL, name, firstDifference(dumpReport(rc), dumpReport(x)))
 			}
 		}
-		if !slices.Equal(told.EDSNames(), untold.EDSNames()) || !slices.Equal(told.SecretNames(), fresh.SecretNames()) ||
-			!slices.Equal(untold.SecretNames(), fresh.SecretNames()) {
+		if !slices.Equal(hinted.EDSNames(), unhinted.EDSNames()) || !slices.Equal(hinted.SecretNames(), fresh.SecretNames()) ||
+			!slices.Equal(unhinted.SecretNames(), fresh.SecretNames()) {
 			t.Fatalf("step %d: names differ", step)
 		}
 	}
 }
 
 // faultsAreAll checks that the short report, which passes over most parts, misses nothing that is wrong.
-func faultsAreAll(t *testing.T, c *Compiler) {
+func checkFaultsComplete(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.Counts, want.Entries = tallied{}, slices.DeleteFunc(slices.Clone(want.Entries), func(e Entry) bool { return e.Class == xdsfields.Inert })
-	if got := c.Faults(); !slices.Equal(got.Entries, want.Entries) || !slices.Equal(got.Behind, want.Behind) || !slices.Equal(got.Refusals, want.Refusals) ||
+	want.Counts, want.UnsupportedFields = classCounts{}, slices.DeleteFunc(slices.Clone(want.UnsupportedFields), func(e UnsupportedField) bool { return e.Class == xdsfields.Inert })
+	if got := c.Faults(); !slices.Equal(got.UnsupportedFields, want.UnsupportedFields) || !slices.Equal(got.Unapplied, want.Unapplied) || !slices.Equal(got.FailedParts, want.FailedParts) ||
 		!slices.Equal(got.Notes, want.Notes) {
 		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)
 	}

@@ -24,18 +24,18 @@ import (
 type Checker struct {
 	seed maphash.Seed
 	// good is what was found good lately, before what was so earlier.
-	good, before map[uint64]struct{}
-	walkable     map[protoreflect.FullName]bool
-	cutter
+	recentValid, olderValid map[uint64]struct{}
+	needsWalk               map[protoreflect.FullName]bool
+	fieldSplitter
 }
 
 // NewChecker returns a Checker that knows nothing.
 func NewChecker() *Checker {
-	return &Checker{seed: maphash.MakeSeed(), good: map[uint64]struct{}{}, walkable: map[protoreflect.FullName]bool{}}
+	return &Checker{seed: maphash.MakeSeed(), recentValid: map[uint64]struct{}{}, needsWalk: map[protoreflect.FullName]bool{}}
 }
 
 // maxGood is how many parts are remembered in each of two generations. 10,000 services have 30,000 parts.
-const maxGood = 1 << 17
+const maxValidHashes = 1 << 17
 
 func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
 	var h maphash.Hash
@@ -47,52 +47,52 @@ func (c *Checker) hash(kind byte, parts ...[]byte) uint64 {
 	return h.Sum64()
 }
 
-func (c *Checker) known(h uint64) bool {
-	if _, ok := c.good[h]; ok {
+func (c *Checker) isKnownValid(h uint64) bool {
+	if _, ok := c.recentValid[h]; ok {
 		return true
 	}
-	if _, ok := c.before[h]; !ok {
+	if _, ok := c.olderValid[h]; !ok {
 		return false
 	}
-	c.remember(h)
+	c.markValid(h)
 	return true
 }
 
-func (c *Checker) remember(h uint64) {
-	if len(c.good) >= maxGood {
-		c.good, c.before = map[uint64]struct{}{}, c.good
+func (c *Checker) markValid(h uint64) {
+	if len(c.recentValid) >= maxValidHashes {
+		c.recentValid, c.olderValid = map[uint64]struct{}{}, c.recentValid
 	}
-	c.good[h] = struct{}{}
+	c.recentValid[h] = struct{}{}
 }
 
 // once runs a check, unless what has this hash is known to be good. It remembers what is.
-func (c *Checker) once(v *validator, h uint64, check func()) {
-	if c.known(h) {
+func (c *Checker) checkOnce(v *validator, h uint64, check func()) {
+	if c.isKnownValid(h) {
 		return
 	}
 	before := len(v.errs)
-	if check(); len(v.errs) == before && before < maxProblems {
-		c.remember(h)
+	if check(); len(v.errs) == before && before < maxValidationErrors {
+		c.markValid(h)
 	}
 }
 
 // The kinds of parts.
 const (
-	goodChain byte = iota
-	goodRange
-	goodManager
-	goodCluster
-	goodExtension
-	goodEndpoint
+	kindChain byte = iota
+	kindIPRange
+	kindManager
+	kindCluster
+	kindExtension
+	kindEndpoint
 )
 
-var errNotCompiled = errors.New("unsupported resource type")
+var errUnsupportedType = errors.New("unsupported resource type")
 
 // ofChains returns what a Checker has against chains of a listener that it has accepted.
-func ofChains(r Resource) (problems []*Invalid) {
-	if r.cut != nil {
-		for i := range r.cut.chains {
-			own, _ := errors.AsType[invalids](r.cut.chains[i].invalid)
+func chainErrors(r Resource) (problems []*ValidationError) {
+	if r.splitListener != nil {
+		for i := range r.splitListener.chains {
+			own, _ := errors.AsType[validationErrors](r.splitListener.chains[i].validationErr)
 			problems = append(problems, own...)
 		}
 	}
@@ -102,80 +102,80 @@ func ofChains(r Resource) (problems []*Invalid) {
 // Accept checks a resource that is to take the place of one that was accepted before, old (its zero: of none). Without problems it
 // returns the resource for the compiler. A listener is also taken when some of its chains are not good: the compiler refuses these by
 // themselves, so that the others come into force.
-func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Invalid) {
-	if r.Fields != nil && typeURL != TypeListener { // only listeners are large as a rule
-		r = Resource{Raw: bytes.Join(r.Fields, nil)}
+func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*ValidationError) {
+	if r.RawFields != nil && typeURL != TypeListener { // only listeners are large as a rule
+		r = Resource{Raw: bytes.Join(r.RawFields, nil)}
 	}
-	v := &validator{walkable: c.walkable}
-	v.extension = func(a *anypb.Any) bool { return c.extension(v, a) }
+	v := &validator{needsWalk: c.needsWalk}
+	v.onExtension = func(a *anypb.Any) bool { return c.checkExtension(v, a) }
 	var err error
 	switch typeURL {
 	case TypeListener:
-		r.cut, err = c.listener(v, name, r, old)
+		r.splitListener, err = c.checkListener(v, name, r, old)
 	case TypeCluster:
-		err = c.cluster(v, name, r.Raw)
+		err = c.checkCluster(v, name, r.Raw)
 	case TypeEndpoint:
-		r.apart, err = c.assignment(v, name, r.Raw)
+		r.splitAssignment, err = c.checkAssignment(v, name, r.Raw)
 	default:
-		err = c.whole(v, typeURL, name, r.Raw)
+		err = c.checkMessage(v, typeURL, name, r.Raw)
 	}
 	if err != nil {
-		return Resource{}, []*Invalid{{Reason: "not a valid " + typeName(typeURL) + ": " + err.Error()}}
+		return Resource{}, []*ValidationError{{Reason: "not a valid " + typeName(typeURL) + ": " + err.Error()}}
 	}
 	if len(v.errs) > 0 {
-		return Resource{}, append(v.errs, ofChains(r)...)
+		return Resource{}, append(v.errs, chainErrors(r)...)
 	}
 	return r, nil
 }
 
 // whole checks a resource of which no parts are remembered but its extensions.
-func (c *Checker) whole(v *validator, typeURL, name string, raw []byte) error {
+func (c *Checker) checkMessage(v *validator, typeURL, name string, raw []byte) error {
 	m := NewMessage(typeURL)
 	if m == nil {
-		return errNotCompiled
+		return errUnsupportedType
 	}
 	if err := proto.Unmarshal(raw, m); err != nil {
 		return err
 	}
-	v.resource(name, m)
+	v.checkResource(name, m)
 	return nil
 }
 
-func (c *Checker) listener(v *validator, name string, r, old Resource) (*listenerCut, error) {
-	var before []chainField
-	if old.cut != nil {
-		before = old.cut.chains
+func (c *Checker) checkListener(v *validator, name string, r, old Resource) (*listenerParts, error) {
+	var before []rawChain
+	if old.splitListener != nil {
+		before = old.splitListener.chains
 	}
-	l, chains, err := splitListener(r.parts(), before)
+	l, chains, err := splitListener(r.rawParts(), before)
 	if err != nil {
 		return nil, err
 	}
-	v.identity(name, l)
-	v.listener(l, len(chains))
+	v.checkResourceName(name, l)
+	v.checkListener(l, len(chains))
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
 		ch := &chains[i]
-		if !ch.good { // else it was so in the old listener
-			raw := ch.raw()
-			if h := c.hash(goodChain, raw); !c.known(h) {
-				ch.invalid = c.chain(v, i, raw, h)
+		if !ch.valid { // else it was so in the old listener
+			raw := ch.message()
+			if h := c.hash(kindChain, raw); !c.isKnownValid(h) {
+				ch.validationErr = c.checkChain(v, i, raw, h)
 			}
-			ch.name, ch.good = c.name(raw), ch.invalid == nil
+			ch.nameHash, ch.valid = c.hashChainName(raw), ch.validationErr == nil
 		}
-		names[ch.name] = struct{}{}
+		names[ch.nameHash] = struct{}{}
 	}
 	if _, unnamed := names[0]; l.GetFilterChainMatcher() != nil && (unnamed || len(names) < len(chains)) {
 		seen := map[string]bool{}
 		for i := range chains {
-			v.chain(i, string(chainName(chains[i].raw())), seen)
+			v.checkChainName(i, string(chainName(chains[i].message())), seen)
 		}
 	}
-	v.check(l)
-	return &listenerCut{listener: l, chains: chains}, nil
+	v.checkMessage(l)
+	return &listenerParts{listener: l, chains: chains}, nil
 }
 
 // name returns the hash of a chain's name: 0 if it has none.
-func (c *Checker) name(chain []byte) uint64 {
+func (c *Checker) hashChainName(chain []byte) uint64 {
 	name := chainName(chain)
 	if len(name) == 0 {
 		return 0
@@ -184,90 +184,90 @@ func (c *Checker) name(chain []byte) uint64 {
 }
 
 // chain checks a chain whose hash is not known.
-func (c *Checker) chain(v *validator, i int, raw []byte, h uint64) error {
+func (c *Checker) checkChain(v *validator, i int, raw []byte, h uint64) error {
 	fc, err := decodeChain(raw)
 	if err != nil {
-		return invalids{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
+		return validationErrors{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
 	}
 	others := v.errs
 	defer func() { v.errs = others }()
 	v.errs = nil
-	if v.wholeChain(i, fc); len(v.errs) > 0 {
-		return invalids(v.errs)
+	if v.checkChain(i, fc); len(v.errs) > 0 {
+		return validationErrors(v.errs)
 	}
-	c.remember(h)
+	c.markValid(h)
 	return nil
 }
 
-func (c *Checker) cluster(v *validator, name string, raw []byte) error {
-	if _, _, err := c.cut(raw, ownFields); err != nil {
+func (c *Checker) checkCluster(v *validator, name string, raw []byte) error {
+	if _, _, err := c.split(raw, perClusterFields); err != nil {
 		return err
 	}
-	h := c.hash(goodCluster, c.rest)
-	if !c.known(h) {
-		if err := c.whole(v, TypeCluster, name, raw); err != nil {
+	h := c.hash(kindCluster, c.rest)
+	if !c.isKnownValid(h) {
+		if err := c.checkMessage(v, TypeCluster, name, raw); err != nil {
 			return err
 		}
 		if len(v.errs) == 0 {
-			c.remember(h)
+			c.markValid(h)
 		}
 		return nil
 	}
 	// The rules of the messages are about one field at a time: what is known to be good need not be there.
 	own, rest := &clusterv3.Cluster{}, &clusterv3.Cluster{}
-	if err := proto.Unmarshal(c.own, own); err != nil {
+	if err := proto.Unmarshal(c.selected, own); err != nil {
 		return err
 	}
 	if err := proto.Unmarshal(c.rest, rest); err != nil {
 		return err
 	}
-	v.identity(name, own)
-	v.cluster(own, rest)
-	v.check(own)
+	v.checkResourceName(name, own)
+	v.checkCluster(own, rest)
+	v.checkMessage(own)
 	return nil
 }
 
 // extension checks an Any of which parts are remembered. It returns false for others.
-func (c *Checker) extension(v *validator, a *anypb.Any) bool {
+func (c *Checker) checkExtension(v *validator, a *anypb.Any) bool {
 	switch typeName(a.GetTypeUrl()) {
-	case typeManager:
-		return c.manager(v, a)
+	case typeHCM:
+		return c.checkManager(v, a)
 	case typeIPMatcher:
-		return c.ranges(v, a)
+		return c.checkIPMatcher(v, a)
 	}
-	c.once(v, c.hash(goodExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()), func() { v.any(a) })
+	c.checkOnce(v, c.hash(kindExtension, []byte(a.GetTypeUrl()), []byte{0}, a.GetValue()), func() { v.checkAny(a) })
 	return true
 }
 
 // manager checks the routes of a manager that is good without them.
-func (c *Checker) manager(v *validator, a *anypb.Any) bool {
-	if _, _, err := c.cut(a.GetValue(), routeFields); err != nil {
+func (c *Checker) checkManager(v *validator, a *anypb.Any) bool {
+	if _, _, err := c.split(a.GetValue(), routeFields); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}
-	if proto.Unmarshal(c.own, routes) != nil || routes.GetRouteConfig() == nil {
+	if proto.Unmarshal(c.selected, routes) != nil || routes.GetRouteConfig() == nil {
 		return false
 	}
-	h := c.hash(goodManager, c.rest)
-	if !c.known(h) {
-		c.once(v, h, func() { v.any(a) })
+	h := c.hash(kindManager, c.rest)
+	if !c.isKnownValid(h) {
+		c.checkOnce(v, h, func() { v.checkAny(a) })
 		return true
 	}
-	v.checkAt(step{field: "route_config", index: noIndex}, routes.GetRouteConfig())
+	v.checkAt(pathSegment{field: "route_config", index: noIndex}, routes.GetRouteConfig())
 	return true
 }
 
 // ranges checks an IPMatcher by its ranges.
-func (c *Checker) ranges(v *validator, a *anypb.Any) bool {
+func (c *Checker) checkIPMatcher(v *validator, a *anypb.Any) bool {
 	before, i := len(v.errs), 0
-	rest, err := eachField(a.GetValue(), rangesField, func(_, raw []byte) {
-		c.once(v, c.hash(goodRange, raw), func() {
+	rest, err := extractFields(a.GetValue(), rangeMatchersField, func(_, raw []byte) {
+		c.checkOnce(v, c.hash(kindIPRange, raw), func() {
 			r := &matcherv3.IPMatcher_IPRangeMatcher{}
 			if err := proto.Unmarshal(raw, r); err != nil {
-				v.add("", "%v", err) // what is not valid in itself is said of the whole, below
+				v.addError("", "%v", err) // what is not valid in itself is said of the whole, below
 				return
 			}
-			v.checkAt(step{field: "range_matchers", index: i}, r)
+			v.checkAt(pathSegment{field: "range_matchers", index: i}, r)
 		})
 		i++
 	})

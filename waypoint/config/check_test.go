@@ -14,7 +14,7 @@ import (
 )
 
 // textOf renders problems in one order.
-func textOf(ps []*Invalid) string {
+func formatErrors(ps []*ValidationError) string {
 	var lines []string
 	for _, p := range ps {
 		lines = append(lines, p.Error())
@@ -24,64 +24,64 @@ func textOf(ps []*Invalid) string {
 }
 
 // check returns the problems of a resource as it came, with those of its chains.
-func (c *Checker) check(typeURL, name string, raw []byte) []*Invalid {
+func (c *Checker) checkRaw(typeURL, name string, raw []byte) []*ValidationError {
 	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
-	return append(problems, ofChains(r)...)
+	return append(problems, chainErrors(r)...)
 }
 
 // validate is the oracle of the Checker: it looks at a decoded message as a whole, and remembers nothing.
-func validate(name string, m proto.Message) []*Invalid {
-	v := &validator{walkable: map[protoreflect.FullName]bool{}}
+func validateUncached(name string, m proto.Message) []*ValidationError {
+	v := &validator{needsWalk: map[protoreflect.FullName]bool{}}
 	if l, ok := m.(*listenerv3.Listener); ok {
-		v.listener(l, len(l.GetFilterChains()))
+		v.checkListener(l, len(l.GetFilterChains()))
 		seen := map[string]bool{}
 		for i, c := range l.GetFilterChains() {
 			if l.GetFilterChainMatcher() != nil {
-				v.chain(i, c.GetName(), seen)
+				v.checkChainName(i, c.GetName(), seen)
 			}
 			if len(c.GetFilters()) == 0 {
-				v.add(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
+				v.addError(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
 			}
 		}
 	}
-	v.resource(name, m)
+	v.checkResource(name, m)
 	return v.errs
 }
 
 // A Checker says what validate says, whatever it has seen before, and says it again.
-func TestCheckerAgreesWithValidate(t *testing.T) {
-	base := samples(t)
+func TestCheckerMatchesUncachedValidation(t *testing.T) {
+	base := loadSamples(t)
 	old := NewChecker()
-	checked, bad, all := 0, 0, tries(1500)
+	checked, bad, all := 0, 0, trialCount(1500)
 	for seed := range uint64(all) {
 		res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
 		if seed > 0 {
-			mutate(res, seed)
+			corruptResources(res, seed)
 		}
-		for typeURL, set := range map[string]Set{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
 			for name, r := range set {
-				if seed > 0 && same(base.Of(typeURL, false)[name].Raw, r.Raw) {
+				if seed > 0 && equalBytes(base.ByType(typeURL, false)[name].Raw, r.Raw) {
 					continue
 				}
 				checked++
 				m := NewMessage(typeURL)
 				err := proto.Unmarshal(r.Raw, m)
-				before := base.Of(typeURL, false)[name].Raw
+				before := base.ByType(typeURL, false)[name].Raw
 				replacing := NewChecker()
-				replacing.check(typeURL, name, before)
-				for what, c := range map[string]*Checker{"new": NewChecker(), "old": old, "again": old, "replacing": replacing} {
+				replacing.checkRaw(typeURL, name, before)
+				for variant, c := range map[string]*Checker{"new": NewChecker(), "old": old, "again": old, "replacing": replacing} {
 					var in []byte // what is in force
-					if what == "replacing" {
+					if variant == "replacing" {
 						in = before
 					}
 					accepted, got := c.Accept(typeURL, name, r, Resource{Raw: in})
-					got = append(got, ofChains(accepted)...)
+					got = append(got, chainErrors(accepted)...)
 					switch {
-					case err != nil && !slices.ContainsFunc(got, func(p *Invalid) bool { return strings.HasPrefix(p.Reason, "not a valid ") }):
-						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, what, got)
+					case err != nil && !slices.ContainsFunc(got, func(p *ValidationError) bool { return strings.HasPrefix(p.Reason, "not a valid ") }):
+						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, variant, got)
 					case err != nil:
-					case len(got) < maxProblems && textOf(got) != textOf(validate(name, m)):
-						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, what, textOf(got), textOf(validate(name, m)))
+					case len(got) < maxValidationErrors && formatErrors(got) != formatErrors(validateUncached(name, m)):
+						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, variant, formatErrors(got), formatErrors(validateUncached(name, m)))
 					}
 					if len(got) > 0 {
 						bad++
@@ -95,22 +95,22 @@ func TestCheckerAgreesWithValidate(t *testing.T) {
 	}
 }
 
-func TestCheckerForgets(t *testing.T) {
+func TestCheckerCacheIsBounded(t *testing.T) {
 	c := NewChecker()
-	for i := range uint64(3 * maxGood) {
-		c.remember(i)
+	for i := range uint64(3 * maxValidHashes) {
+		c.markValid(i)
 	}
-	if len(c.good)+len(c.before) > 2*maxGood || c.known(0) || !c.known(3*maxGood-1) || !c.known(2*maxGood) {
-		t.Errorf("%d and %d are remembered", len(c.good), len(c.before))
+	if len(c.recentValid)+len(c.olderValid) > 2*maxValidHashes || c.isKnownValid(0) || !c.isKnownValid(3*maxValidHashes-1) || !c.isKnownValid(2*maxValidHashes) {
+		t.Errorf("%d and %d are remembered", len(c.recentValid), len(c.olderValid))
 	}
 }
 
 func BenchmarkCheck(b *testing.B) {
-	res := mesh(b, 10_000)
+	res := generateMesh(b, 10_000)
 	check := func(b *testing.B, c *Checker) {
-		for typeURL, set := range map[string]Set{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
 			for name, r := range set {
-				if ps := c.check(typeURL, name, r.Raw); len(ps) > 0 {
+				if ps := c.checkRaw(typeURL, name, r.Raw); len(ps) > 0 {
 					b.Fatal(name, ps)
 				}
 			}
@@ -127,7 +127,7 @@ func BenchmarkCheck(b *testing.B) {
 		b.SetBytes(int64(len(res.Listeners["main_internal"].Raw)))
 		b.ResetTimer()
 		for range b.N {
-			c.check(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
+			c.checkRaw(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
 		}
 	})
 }

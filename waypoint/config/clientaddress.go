@@ -18,13 +18,13 @@ import (
 
 // addressDetectors compiles original_ip_detection_extensions. Any error makes
 // the chain fail closed, because policies depend on the client's address.
-func (c *chainCompiler) addressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTP) {
+func (c *chainCompiler) compileAddressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTPManager) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
 		c.fail("original_ip_detection_extensions: cannot be combined with use_remote_address or xff_num_trusted_hops")
 	}
 	for i, x := range extensions {
-		d, err := c.addressDetector(x)
+		d, err := c.compileAddressDetector(x)
 		if err != nil {
 			c.fail("original_ip_detection_extensions[%d]: %w", i, err)
 			continue
@@ -33,8 +33,8 @@ func (c *chainCompiler) addressDetectors(m *hcmv3.HttpConnectionManager, h *comp
 	}
 }
 
-func (c *chainCompiler) addressDetector(x *corev3.TypedExtensionConfig) (d compiled.AddressDetector, _ error) {
-	e, err := c.any(x.GetTypedConfig())
+func (c *chainCompiler) compileAddressDetector(x *corev3.TypedExtensionConfig) (d compiled.AddressDetector, _ error) {
+	e, err := c.unpack(x.GetTypedConfig())
 	if err != nil {
 		return d, err
 	}
@@ -62,5 +62,5 @@ func (c *chainCompiler) addressDetector(x *corev3.TypedExtensionConfig) (d compi
 		}
 		return d, nil
 	}
-	return d, typeError(e)
+	return d, unsupportedTypeError(e)
 }

@@ -27,152 +27,152 @@ type compiledCluster struct {
 	raw  []byte
 	base *clusterBase
 	// out is what the base and these inputs came to; nil until somebody asks.
-	out     *compiled.Cluster
-	inputs  inputs
-	counted *tally // the census of the endpoints; nil: there are none
+	result        *compiled.Cluster
+	inputs        compileInputs
+	endpointUsage *fieldUsage // the census of the endpoints; nil: there are none
 	// endpoints are what a large assignment consists of.
-	endpoints map[digest]madeEndpoint
+	endpointCache map[digest]compiledEndpoint
 }
 
 // clusterBase is what a Cluster says apart from its endpoints. It is compiled when the Cluster changes, and is immutable.
 type clusterBase struct {
-	out      compiled.Cluster                // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
-	kind     clusterv3.Cluster_DiscoveryType // STATIC for one with a cluster_type
-	edsName  string                          // "" if the endpoints are in the Cluster
-	inline   *endpointv3.ClusterLoadAssignment
-	socket   *transport
-	matches  []socketMatch
-	orig     *clusterv3.Cluster_OriginalDstLbConfig
-	secrets  []Secret
-	findings []*tally
-	notes    []string
-	held     *heldCluster // the newest version cannot be in force, and this is an older one
+	template          compiled.Cluster                // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
+	discoveryType     clusterv3.Cluster_DiscoveryType // STATIC for one with a cluster_type
+	edsName           string                          // "" if the endpoints are in the Cluster
+	inlineAssignment  *endpointv3.ClusterLoadAssignment
+	defaultSocket     *transportSocket
+	socketMatches     []socketMatch
+	originalDstConfig *clusterv3.Cluster_OriginalDstLbConfig
+	secrets           []SecretRef
+	usage             []*fieldUsage
+	notes             []string
+	lastGood          *lastGoodState // the newest version cannot be in force, and this is an older one
 	// unprotected: what protects the way to the endpoints could not be read.
-	unprotected bool
+	securityUnknown bool
 }
 
 // cluster compiles a Cluster and its endpoints.
-func (g *graph) cluster(name string) *compiled.Cluster {
-	c := g.base(name, g.res.Clusters[name])
-	if c.out != nil && g.current(&c.inputs) {
-		return c.out
+func (g *resourceGraph) compileCluster(name string) *compiled.Cluster {
+	c := g.updateClusterBase(name, g.res.Clusters[name])
+	if c.result != nil && g.inputsUnchanged(&c.inputs) {
+		return c.result
 	}
-	from := &reader{graph: g}
+	from := &inputReader{resourceGraph: g}
 	var cla *endpointv3.ClusterLoadAssignment
-	var large *assignment
-	var counted *tally
+	var large *lazyAssignment
+	var usage *fieldUsage
 	var err error
 	if c.base.edsName != "" {
-		if r, ok := from.resource(TypeEndpoint, c.base.edsName); ok && len(r.Raw) >= largeAssignment {
+		if r, ok := from.lookupResource(TypeEndpoint, c.base.edsName); ok && len(r.Raw) >= largeAssignmentBytes {
 			large, err = r.takeAssignment()
 			cla = &endpointv3.ClusterLoadAssignment{Policy: large.GetPolicy()}
 		} else if ok {
-			if cla, err = decode(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
-				counted = g.census.take(newDecoder(), cla)
+			if cla, err = decodeResource(r, &endpointv3.ClusterLoadAssignment{}); err == nil {
+				usage = g.counter.countFields(newAnyDecoder(), cla)
 			}
 		}
 	}
 	out := c.base.build(cla, from)
 	if large != nil && err == nil {
-		counted, err = g.largeEndpoints(c, out, large, from)
+		usage, err = g.compileLargeAssignment(c, out, large, from)
 	}
-	if err == nil && counted != nil {
-		err = refusedBy(counted)
+	if err == nil && usage != nil {
+		err = failClosedError(usage)
 	}
 	if err != nil {
-		out.Refused = errors.Join(out.Refused, fmt.Errorf("endpoints: %w", err))
+		out.ConfigErr = errors.Join(out.ConfigErr, fmt.Errorf("endpoints: %w", err))
 	}
-	c.out, c.inputs, c.counted = out, from.inputs, counted
-	if delete(g.faulty, name); c.faulty() {
-		g.faulty[name] = true
+	c.result, c.inputs, c.endpointUsage = out, from.inputs, usage
+	if delete(g.faultyClusters, name); c.hasFaults() {
+		g.faultyClusters[name] = true
 	}
-	if delete(g.inside, name); out.Internal != nil {
-		g.inside[name] = out
+	if delete(g.internalClusters, name); out.InternalListener != nil {
+		g.internalClusters[name] = out
 	}
 	return out
 }
 
 // base compiles what a Cluster says apart from its endpoints.
-func (g *graph) base(name string, r Resource) *compiledCluster {
+func (g *resourceGraph) updateClusterBase(name string, r Resource) *compiledCluster {
 	raw, old := r.Raw, g.clusters[name]
 	if old == nil {
-		return g.keepBase(name, raw, g.compileBase(name, raw))
+		return g.storeCluster(name, raw, g.compileClusterBase(name, raw))
 	}
-	if same(old.raw, raw) && !g.secretsCame(old.base) {
+	if equalBytes(old.raw, raw) && !g.isSecretWaitOver(old.base) {
 		old.raw = raw
 		return old
 	}
-	return g.keepBase(name, raw, g.holdCluster(old.base, g.compileBase(name, raw)))
+	return g.storeCluster(name, raw, g.selectClusterVersion(old.base, g.compileClusterBase(name, raw)))
 }
 
 // compileBase compiles what many clusters have in common once for all of them.
-func (g *graph) compileBase(name string, raw []byte) *clusterBase {
-	refuse := func(err error) *clusterBase {
+func (g *resourceGraph) compileClusterBase(name string, raw []byte) *clusterBase {
+	failed := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &clusterBase{out: compiled.Cluster{Name: name, Refused: err}, socket: &transport{refused: err}, unprotected: true}
+		return &clusterBase{template: compiled.Cluster{Name: name, ConfigErr: err}, defaultSocket: &transportSocket{configErr: err}, securityUnknown: true}
 	}
-	own, rest, err := g.common.cut(raw, ownFields)
+	own, rest, err := g.shared.split(raw, perClusterFields)
 	if err != nil {
-		return refuse(err)
+		return failed(err)
 	}
-	like := g.common.clusters[string(rest)]
-	if like == nil {
+	shared := g.shared.clusters[string(rest)]
+	if shared == nil {
 		m := &clusterv3.Cluster{}
 		if err := proto.Unmarshal(rest, m); err != nil {
-			return refuse(err)
+			return failed(err)
 		}
-		d := newDecoder()
-		like = d.base(m)
-		like.findings = []*tally{g.census.take(d, m)}
-		like.out.Refused = errors.Join(like.out.Refused, refusedBy(like.findings...))
-		g.common.clusters[string(rest)] = like
+		d := newAnyDecoder()
+		shared = d.compileSharedBase(m)
+		shared.usage = []*fieldUsage{g.counter.countFields(d, m)}
+		shared.template.ConfigErr = errors.Join(shared.template.ConfigErr, failClosedError(shared.usage...))
+		g.shared.clusters[string(rest)] = shared
 	}
 	m := &clusterv3.Cluster{}
 	if err := proto.Unmarshal(own, m); err != nil {
-		return refuse(err)
+		return failed(err)
 	}
-	b := like.own(m)
-	b.out.Name = name
-	b.findings = append(slices.Clip(like.findings), g.census.take(newDecoder(), m))
-	b.out.Refused = errors.Join(b.out.Refused, refusedBy(b.findings[1:]...))
+	b := shared.withPerClusterFields(m)
+	b.template.Name = name
+	b.usage = append(slices.Clip(shared.usage), g.counter.countFields(newAnyDecoder(), m))
+	b.template.ConfigErr = errors.Join(b.template.ConfigErr, failClosedError(b.usage[1:]...))
 	return b
 }
 
 // ownFields are what a cluster has of its own where many are alike: the services of a waypoint that have no DestinationRule.
-var ownFields = numbersOf(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config", "load_assignment", "metadata")
+var perClusterFields = fieldNumbers(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cluster_config", "load_assignment", "metadata")
 
 // base compiles a Cluster without the fields that are its own. What cannot be compiled refuses the cluster as a whole: requests to
 // it get a 503.
-func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
-	b := &clusterBase{orig: c.GetOriginalDstLbConfig()}
-	out := &b.out
+func (d *anyDecoder) compileSharedBase(c *clusterv3.Cluster) *clusterBase {
+	b := &clusterBase{originalDstConfig: c.GetOriginalDstLbConfig()}
+	out := &b.template
 	errs := []error{b.setType(d, c)}
 	out.ConnectTimeout = xdsvalue.Duration(c.GetConnectTimeout(), defaultConnectTimeout)
 
-	out.LB, b.notes = d.loadBalancing(c)
-	out.Limits = circuitBreakers(c.GetCircuitBreakers())
-	out.Outlier = outlierDetection(c.GetOutlierDetection())
+	out.LB, b.notes = d.compileLBConfig(c)
+	out.CircuitBreakers = compileCircuitBreakers(c.GetCircuitBreakers())
+	out.Outlier = compileOutlierDetection(c.GetOutlierDetection())
 
-	notes, err := d.upstreamHTTP(c, out)
+	notes, err := d.compileUpstreamHTTP(c, out)
 	errs = append(errs, err)
 	b.notes = append(b.notes, notes...)
-	b.unprotected = err != nil || c.GetTransportSocketMatcher() != nil
+	b.securityUnknown = err != nil || c.GetTransportSocketMatcher() != nil
 
-	b.socket = d.transport(c.GetTransportSocket())
-	errs = append(errs, b.socket.refused)
-	b.unprotected = b.unprotected || b.socket.refused != nil
+	b.defaultSocket = d.compileTransportSocket(c.GetTransportSocket())
+	errs = append(errs, b.defaultSocket.configErr)
+	b.securityUnknown = b.securityUnknown || b.defaultSocket.configErr != nil
 	for _, m := range c.GetTransportSocketMatches() {
-		t := d.transport(m.GetTransportSocket())
-		errs = append(errs, t.refused)
-		b.unprotected = b.unprotected || t.refused != nil
+		t := d.compileTransportSocket(m.GetTransportSocket())
+		errs = append(errs, t.configErr)
+		b.securityUnknown = b.securityUnknown || t.configErr != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
 			match[k] = v.GetStringValue()
 		}
-		b.matches = append(b.matches, socketMatch{m.GetName(), match, t})
+		b.socketMatches = append(b.socketMatches, socketMatch{m.GetName(), match, t})
 	}
-	if out.Dynamic != nil {
-		b.dynamicHops()
+	if out.DynamicDNS != nil {
+		b.setDynamicDNSHops()
 	}
 	if c.GetTransportSocketMatcher() != nil {
 		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
@@ -182,58 +182,58 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 			errs = append(errs, fmt.Errorf("filters %q: config_discovery is not supported on a cluster", f.GetName()))
 			continue
 		}
-		e, err := d.any(f.GetTypedConfig())
+		e, err := d.unpack(f.GetTypedConfig())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
 		} else if _, ok := inertExtensions[e.Type]; !ok {
 			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
 		}
 	}
-	b.secrets, out.TellsClient = b.socket.secrets, b.socket.tellsClient()
-	for _, m := range b.matches {
+	b.secrets, out.SendsProxyHeader = b.defaultSocket.secrets, b.defaultSocket.sendsProxyHeader()
+	for _, m := range b.socketMatches {
 		b.secrets = append(b.secrets, m.secrets...)
-		out.TellsClient = out.TellsClient || m.tellsClient()
+		out.SendsProxyHeader = out.SendsProxyHeader || m.sendsProxyHeader()
 	}
-	out.Refused = errors.Join(errs...)
+	out.ConfigErr = errors.Join(errs...)
 	return b
 }
 
 // own returns a cluster like b with the fields of c that are its own.
-func (b *clusterBase) own(c *clusterv3.Cluster) *clusterBase {
-	of := *b
-	of.out.Name, of.out.AltStatName, of.out.Metadata = c.GetName(), c.GetAltStatName(), c.GetMetadata()
-	if of.kind == clusterv3.Cluster_EDS {
-		of.edsName = c.GetEdsClusterConfig().GetServiceName()
-		if of.edsName == "" {
-			of.edsName = c.GetName()
+func (b *clusterBase) withPerClusterFields(c *clusterv3.Cluster) *clusterBase {
+	clone := *b
+	clone.template.Name, clone.template.AltStatName, clone.template.Metadata = c.GetName(), c.GetAltStatName(), c.GetMetadata()
+	if clone.discoveryType == clusterv3.Cluster_EDS {
+		clone.edsName = c.GetEdsClusterConfig().GetServiceName()
+		if clone.edsName == "" {
+			clone.edsName = c.GetName()
 		}
 	} else {
-		of.inline = c.GetLoadAssignment()
+		clone.inlineAssignment = c.GetLoadAssignment()
 	}
-	of.service(c.GetMetadata())
-	if d := of.out.Dynamic; d != nil {
+	clone.setServiceMetadata(c.GetMetadata())
+	if d := clone.template.DynamicDNS; d != nil {
 		own := *d
-		if own.Under = of.out.Service.Host; !strings.HasPrefix(own.Under, "*") {
-			own.Under = "" // whoever sends a name is bound by the routes alone
+		if own.HostWildcard = clone.template.Service.Host; !strings.HasPrefix(own.HostWildcard, "*") {
+			own.HostWildcard = "" // whoever sends a name is bound by the routes alone
 		}
-		of.out.Dynamic = &own
+		clone.template.DynamicDNS = &own
 	}
-	return &of
+	return &clone
 }
 
-func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
+func (b *clusterBase) setType(d *anyDecoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
-		return b.dynamic(d, ct)
+		return b.compileDynamicDNS(d, ct)
 	}
-	switch b.kind = c.GetType(); b.kind {
+	switch b.discoveryType = c.GetType(); b.discoveryType {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
-		b.out.DNS = &compiled.DNS{
-			RefreshRate: xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
-			Jitter:      c.GetDnsJitter().AsDuration(),
-			RespectTTL:  c.GetRespectDnsTtl(),
-			KeepsLast:   c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
-			Family:      c.GetDnsLookupFamily(),
+		b.template.DNS = &compiled.DNS{
+			RefreshRate:       xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
+			Jitter:            c.GetDnsJitter().AsDuration(),
+			RespectTTL:        c.GetRespectDnsTtl(),
+			KeepLastAddresses: c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
+			Family:            c.GetDnsLookupFamily(),
 		}
 	default:
 		return fmt.Errorf("type %v is not supported", c.GetType())
@@ -242,30 +242,30 @@ func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
 }
 
 // service reads what istiod says of the service behind the cluster, for telemetry.
-func (b *clusterBase) service(m *corev3.Metadata) {
+func (b *clusterBase) setServiceMetadata(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
-		b.out.Service = telemetry.Service{
+		b.template.Service = telemetry.Service{
 			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(), Namespace: s["namespace"].GetStringValue(),
 		}
 	}
 }
 
 // build makes the program's cluster of the base and its assignment; nil means that none has come.
-func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader) *compiled.Cluster {
-	c := b.out
+func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *inputReader) *compiled.Cluster {
+	c := b.template
 	c.Warm = true
 	if b.edsName != "" {
 		c.Warm = cla != nil
 	} else {
-		cla = b.inline
+		cla = b.inlineAssignment
 	}
-	if c.Dynamic != nil {
+	if c.DynamicDNS != nil {
 		return &c
 	}
-	if b.kind == clusterv3.Cluster_ORIGINAL_DST {
-		c.OriginalDst = b.originalDst()
+	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		c.OriginalDst = b.buildOriginalDst()
 		return &c
 	}
 	if cla == nil {
@@ -275,17 +275,17 @@ func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader)
 		dns := *c.DNS
 		c.DNS = &dns
 	}
-	b.endpoints(&c, cla, from)
-	c.Drop = dropped(cla.GetPolicy().GetDropOverloads())
+	b.compileEndpoints(&c, cla, from)
+	c.DropFraction = dropFraction(cla.GetPolicy().GetDropOverloads())
 	return &c
 }
 
 // originalDst is for ORIGINAL_DST clusters: the tunnel's own destination is dialled, without HBONE.
-func (b *clusterBase) originalDst() *compiled.OriginalDst {
-	port := uint16(b.orig.GetUpstreamPortOverride().GetValue())
-	layers := b.socket.hops
+func (b *clusterBase) buildOriginalDst() *compiled.OriginalDst {
+	port := uint16(b.originalDstConfig.GetUpstreamPortOverride().GetValue())
+	layers := b.defaultSocket.hops
 	return &compiled.OriginalDst{
-		Hops:    func(dst netip.AddrPort) []compiled.Hop { return append(dial(withPort(dst, port)), layers...) },
-		Display: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
+		Hops:        func(dst netip.AddrPort) []compiled.Hop { return append(dialHops(withPort(dst, port)), layers...) },
+		DisplayName: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}
 }

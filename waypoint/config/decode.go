@@ -25,10 +25,10 @@ import (
 )
 
 // typedStruct names the two forms of TypedStruct that Envoy knows.
-var typedStruct = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.type.v3.TypedStruct": true}
+var typedStructTypes = map[string]bool{"udpa.type.v1.TypedStruct": true, "xds.type.v3.TypedStruct": true}
 
 // extension is what an Any holds, as far as it can be known.
-type extension struct {
+type decodedAny struct {
 	// Type is the name of the message that is meant: that inside of a TypedStruct.
 	Type string
 	// Message is nil if the type is not linked into this program. A TypedStruct of such a type is a *structpb.Struct.
@@ -36,37 +36,37 @@ type extension struct {
 }
 
 // decoder decodes Anys once while one part is compiled, so that the compiler and the census look at the same messages.
-type decoder struct {
-	seen map[*anypb.Any]extension
+type anyDecoder struct {
+	cache map[*anypb.Any]decodedAny
 	// apart are Anys that the census is to pass over: what is in them is counted by itself.
-	apart map[*anypb.Any]bool
+	skipCounting map[*anypb.Any]bool
 }
 
-func newDecoder() *decoder {
-	return &decoder{seen: map[*anypb.Any]extension{}, apart: map[*anypb.Any]bool{}}
+func newAnyDecoder() *anyDecoder {
+	return &anyDecoder{cache: map[*anypb.Any]decodedAny{}, skipCounting: map[*anypb.Any]bool{}}
 }
 
 // counted says that the census has to do no more about an Any.
-func (d *decoder) counted(a *anypb.Any) { d.apart[a] = true }
+func (d *anyDecoder) markCounted(a *anypb.Any) { d.skipCounting[a] = true }
 
 // any decodes an Any, going through TypedStruct. A type that is not linked in is no error: Message is nil.
-func (d *decoder) any(a *anypb.Any) (extension, error) {
+func (d *anyDecoder) unpack(a *anypb.Any) (decodedAny, error) {
 	if a == nil {
-		return extension{}, nil
+		return decodedAny{}, nil
 	}
-	if e, ok := d.seen[a]; ok {
+	if e, ok := d.cache[a]; ok {
 		return e, nil
 	}
 	e, err := decodeAny(a)
 	if err != nil {
 		return e, err
 	}
-	d.seen[a] = e
+	d.cache[a] = e
 	return e, nil
 }
 
-func decodeAny(a *anypb.Any) (extension, error) {
-	e := extension{Type: typeName(a.GetTypeUrl())}
+func decodeAny(a *anypb.Any) (decodedAny, error) {
+	e := decodedAny{Type: typeName(a.GetTypeUrl())}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl())
 	if err != nil {
 		return e, nil //nolint:nilerr // the type is not linked in: no Message says so
@@ -77,9 +77,9 @@ func decodeAny(a *anypb.Any) (extension, error) {
 	}
 	switch ts := m.(type) {
 	case *udpav1.TypedStruct:
-		return decodeStruct(ts.GetTypeUrl(), ts.GetValue())
+		return decodeTypedStruct(ts.GetTypeUrl(), ts.GetValue())
 	case *xdsv3.TypedStruct:
-		return decodeStruct(ts.GetTypeUrl(), ts.GetValue())
+		return decodeTypedStruct(ts.GetTypeUrl(), ts.GetValue())
 	}
 	e.Message = m
 	return e, nil
@@ -88,13 +88,13 @@ func decodeAny(a *anypb.Any) (extension, error) {
 // decodeStruct turns a TypedStruct into the message that it stands for, as Envoy does, or leaves the Struct. Types that fields.txt
 // knows as structs are left even if some other package of the program links their messages in: what a configuration means does
 // not depend on that.
-func decodeStruct(typeURL string, value *structpb.Struct) (extension, error) {
-	e := extension{Type: typeName(typeURL)}
+func decodeTypedStruct(typeURL string, value *structpb.Struct) (decodedAny, error) {
+	e := decodedAny{Type: typeName(typeURL)}
 	if value == nil {
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStruct[e.Type] || xdsfields.Load().Messages["struct:"+e.Type] {
+	if err != nil || typedStructTypes[e.Type] || xdsfields.Load().ListedMessages["struct:"+e.Type] {
 		e.Message = value
 		return e, nil //nolint:nilerr // the type is not linked in: the Struct stays
 	}
@@ -114,11 +114,11 @@ func decodeStruct(typeURL string, value *structpb.Struct) (extension, error) {
 func typeName(url string) string { return url[strings.LastIndexByte(url, '/')+1:] }
 
 // decodeAs decodes an Any that must be a T. A nil Any yields the zero message.
-func decodeAs[T proto.Message](d *decoder, a *anypb.Any, want T) (T, error) {
+func decodeAs[T proto.Message](d *anyDecoder, a *anypb.Any, want T) (T, error) {
 	if a == nil {
 		return want, nil
 	}
-	e, err := d.any(a)
+	e, err := d.unpack(a)
 	if err != nil {
 		return want, err
 	}

@@ -15,7 +15,7 @@ import (
 
 // A filter that takes its configuration as a Struct gets a Struct, whatever else is linked into the program: go-control-plane's
 // contrib packages, which istiod links, have a message of this name.
-func TestStructStaysStruct(t *testing.T) {
+func TestTypedStructIgnoresLinkedMessageType(t *testing.T) {
 	const name = "envoy.tcp.metadataexchange.config.MetadataExchange"
 	file, err := protodesc.NewFile(&descriptorpb.FileDescriptorProto{
 		Name: proto.String("metadata_exchange.proto"), Package: proto.String("envoy.tcp.metadataexchange.config"), Syntax: proto.String("proto3"),

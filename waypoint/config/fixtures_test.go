@@ -31,7 +31,7 @@ func runFixture(t *testing.T, file string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := New(doubles())
+	c := New(fakeOptions())
 	res := Resources{}
 	var out strings.Builder
 	var program, report string
@@ -43,10 +43,10 @@ func runFixture(t *testing.T, file string) {
 		name, body, _ := strings.Cut(section, "\n")
 		switch name {
 		case "samples":
-			res = samples(t)
+			res = loadSamples(t)
 			body = ""
 		case "resources":
-			if err := addYAML(&res, body); err != nil {
+			if err := addYAMLResources(&res, body); err != nil {
 				t.Fatalf("%s: %v", file, err)
 			}
 		case "program":
@@ -58,8 +58,8 @@ func runFixture(t *testing.T, file string) {
 		}
 		if name == "samples" || name == "resources" {
 			p, rep := c.Compile(res)
-			faultsAreAll(t, c)
-			program, report = dump(p), dumpReport(rep)
+			checkFaultsComplete(t, c)
+			program, report = dumpConfig(p), dumpReport(rep)
 		}
 		fmt.Fprintf(&out, "\n== %s\n%s", name, strings.TrimRight(body, "\n"))
 	}
@@ -77,17 +77,17 @@ func runFixture(t *testing.T, file string) {
 
 func dumpReport(r *Report) string {
 	var b strings.Builder
-	for _, x := range r.Refusals {
+	for _, x := range r.FailedParts {
 		fmt.Fprintf(&b, "refused %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 	}
-	for _, x := range r.Behind {
-		if x.LastGood {
+	for _, x := range r.Unapplied {
+		if x.UsesLastGood {
 			fmt.Fprintf(&b, "held back %s: %s\n", x.Resource, strings.ReplaceAll(x.Reason, "\n", "; "))
 		}
 	}
-	for _, e := range r.Entries {
+	for _, e := range r.UnsupportedFields {
 		if e.Class > xdsfields.Inert {
-			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.Example, e.Resource, e.Why)
+			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.Example, e.Resource, e.Reason)
 		}
 	}
 	for _, n := range r.Notes {

@@ -17,9 +17,9 @@ import (
 )
 
 // mutate flips, cuts, doubles and inserts bytes of one resource.
-func mutate(res Resources, seed uint64) {
+func corruptResources(res Resources, seed uint64) {
 	r := rand.New(rand.NewPCG(seed, 7))
-	sets := []Set{res.Listeners, res.Listeners, res.Clusters, res.Endpoints}
+	sets := []ResourceSet{res.Listeners, res.Listeners, res.Clusters, res.Endpoints}
 	for range 1 + r.IntN(4) {
 		set := sets[r.IntN(len(sets))]
 		names := slices.Sorted(maps.Keys(set))
@@ -46,26 +46,26 @@ func mutate(res Resources, seed uint64) {
 // FuzzCompile: whatever bytes come, Compile does not panic, and a chain that serves has an RBAC filter for every one that its
 // own bytes still hold.
 func FuzzCompile(f *testing.F) {
-	for seed := range uint64(tries(300)) {
+	for seed := range uint64(trialCount(300)) {
 		f.Add(seed, []byte{})
 	}
-	base := samples(f)
+	base := loadSamples(f)
 	f.Fuzz(func(t *testing.T, seed uint64, raw []byte) {
 		res := Resources{Listeners: maps.Clone(base.Listeners), Clusters: maps.Clone(base.Clusters), Endpoints: maps.Clone(base.Endpoints)}
-		mutate(res, seed)
+		corruptResources(res, seed)
 		if len(raw) > 0 {
 			res.Listeners["main_internal"] = Resource{Raw: raw}
-			res.Extensions = Set{"x": {Raw: raw}}
+			res.Extensions = ResourceSet{"x": {Raw: raw}}
 		}
-		c := New(doubles())
+		c := New(fakeOptions())
 		c.Compile(base)
 		p, _ := c.Compile(res)
-		checkChains(t, res, c)
-		checkUnusable(t, p)
-		for typeURL, set := range map[string]Set{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
+		checkRBACFiltersPresent(t, res, c)
+		checkFailedPartsUnusable(t, p)
+		for typeURL, set := range map[string]ResourceSet{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
 			for name, r := range set {
 				if m := NewMessage(typeURL); proto.Unmarshal(r.Raw, m) == nil {
-					validate(name, m) // only: no panic
+					validateUncached(name, m) // only: no panic
 				}
 			}
 		}
@@ -73,35 +73,35 @@ func FuzzCompile(f *testing.F) {
 }
 
 // checkChains counts RBAC filters in the bytes of each chain and in what was compiled of them.
-func checkChains(t *testing.T, res Resources, c *Compiler) {
+func checkRBACFiltersPresent(t *testing.T, res Resources, c *Compiler) {
 	for name, r := range res.Listeners {
-		_, raws, err := apart(r.Raw)
+		_, raws, err := splitRawListener(r.Raw)
 		if err != nil {
 			continue
 		}
 		ls := c.listeners[name]
-		if len(ls.chains) < len(raws) && ls.template == nil {
+		if len(ls.chains) < len(raws) && ls.unresolvedForwarder == nil {
 			t.Errorf("listener %s: %d chains of %d", name, len(ls.chains), len(raws))
 		}
 		for i, raw := range raws {
 			fc, err := decodeChain(raw)
-			if err != nil || ls.template != nil {
+			if err != nil || ls.unresolvedForwarder != nil {
 				continue
 			}
-			out := ls.chains[i].out
-			if out.Refused != nil {
+			out := ls.chains[i].result
+			if out.ConfigErr != nil {
 				continue
 			}
-			d := newDecoder()
+			d := newAnyDecoder()
 			wantNet, wantHTTP := 0, 0
 			for _, f := range fc.GetFilters() {
-				e, _ := d.any(f.GetTypedConfig())
+				e, _ := d.unpack(f.GetTypedConfig())
 				switch m := e.Message.(type) {
 				case *netrbacv3.RBAC:
 					wantNet++
 				case *hcmv3.HttpConnectionManager:
 					for _, hf := range m.GetHttpFilters() {
-						if x, _ := d.any(hf.GetTypedConfig()); !hf.GetDisabled() {
+						if x, _ := d.unpack(hf.GetTypedConfig()); !hf.GetDisabled() {
 							if _, ok := x.Message.(*rbacv3.RBAC); ok {
 								wantHTTP++
 							}
@@ -110,14 +110,14 @@ func checkChains(t *testing.T, res Resources, c *Compiler) {
 				}
 			}
 			gotNet, gotHTTP := 0, 0
-			for _, n := range out.Network {
-				if _, ok := n.(*networkDouble).config.(*netrbacv3.RBAC); ok {
+			for _, n := range out.NetworkFilters {
+				if _, ok := n.(*fakeNetworkFilter).config.(*netrbacv3.RBAC); ok {
 					gotNet++
 				}
 			}
 			if out.HTTP != nil {
 				for _, h := range out.HTTP.Filters {
-					if _, ok := h.HTTP.(*httpDouble).config.(*rbacv3.RBAC); ok {
+					if _, ok := h.HTTP.(*fakeHTTPFilter).config.(*rbacv3.RBAC); ok {
 						gotHTTP++
 					}
 				}
@@ -130,26 +130,26 @@ func checkChains(t *testing.T, res Resources, c *Compiler) {
 }
 
 // checkUnusable: what is refused cannot be used by someone who does not look.
-func checkUnusable(t *testing.T, p *compiled.Program) {
+func checkFailedPartsUnusable(t *testing.T, p *compiled.Config) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
-			if ep.Refused == nil && len(ep.Hops) == 0 || ep.Refused != nil && len(ep.Hops) > 0 {
-				t.Errorf("cluster %s, endpoint %s: refused %v with hops %v", c.Name, ep.Display, ep.Refused, ep.Hops)
+			if ep.ConfigErr == nil && len(ep.Hops) == 0 || ep.ConfigErr != nil && len(ep.Hops) > 0 {
+				t.Errorf("cluster %s, endpoint %s: refused %v with hops %v", c.Name, ep.DisplayName, ep.ConfigErr, ep.Hops)
 			}
 		}
-		if c.Internal == nil || c.Internal.Refused != nil {
+		if c.InternalListener == nil || c.InternalListener.ConfigErr != nil {
 			continue
 		}
-		c.Internal.Ranges.All(func(_ netip.Prefix, m *compiled.PortMatch) {
+		c.InternalListener.Addresses.ForEach(func(_ netip.Prefix, m *compiled.PortMatch) {
 			for _, leaf := range m.Ports {
-				for _, ch := range []*compiled.Chain{leaf.Chain, leaf.HTTP10, leaf.HTTP11, leaf.H2C, leaf.Else} {
+				for _, ch := range []*compiled.Chain{leaf.Chain, leaf.HTTP10, leaf.HTTP11, leaf.H2C, leaf.Default} {
 					if ch == nil {
 						continue
 					}
-					if ch.Refused != nil && (ch.TCP != nil || ch.HTTP != nil && ch.HTTP.Routes != nil) {
+					if ch.ConfigErr != nil && (ch.TCP != nil || ch.HTTP != nil && ch.HTTP.Routes != nil) {
 						t.Errorf("chain %q is refused and could serve", ch.Name)
 					}
-					if ch.Refused == nil && ch.TCP == nil && ch.HTTP == nil {
+					if ch.ConfigErr == nil && ch.TCP == nil && ch.HTTP == nil {
 						t.Errorf("chain %q neither serves nor refuses", ch.Name)
 					}
 				}

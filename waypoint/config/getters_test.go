@@ -26,21 +26,21 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
-const module = "github.com/gowaypoint/gowaypoint/"
+const modulePath = "github.com/gowaypoint/gowaypoint/"
 
 // A field is honoured only if the package that its line names reads it: calls its getter, selects it, or asks for the type of
 // its oneof. The packages are type-checked, so a getter of the same name in another message does not count.
-func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
-	l := load(t)
+func TestSupportedFieldsAreReadByListedPackage(t *testing.T) {
+	l := getPackageIndex(t)
 	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
 		r := xdsfields.Load().Rules[path]
-		if r.Class != xdsfields.Honoured || strings.HasPrefix(path, "struct:") {
+		if r.Class != xdsfields.Supported || strings.HasPrefix(path, "struct:") {
 			continue
 		}
-		where, _, _ := strings.Cut(r.Why, ": ")
+		where, _, _ := strings.Cut(r.Reason, ": ")
 		where, _, _ = strings.Cut(where, " + ")
 		if where == "fields" {
-			if fd := descriptor(t, path[:strings.LastIndexByte(path, '.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+1:])); fd.Message() == nil {
+			if fd := findMessageDescriptor(t, path[:strings.LastIndexByte(path, '.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+1:])); fd.Message() == nil {
 				t.Errorf("%s: is no message, and has no fields to look at", path)
 			}
 			continue
@@ -48,18 +48,18 @@ func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
 		if path == "envoy.config.listener.v3.Listener.filter_chains" {
 			continue // splitListener takes them out of the bytes
 		}
-		dirs, err := l.readers(where)
+		dirs, err := l.readerPackages(where)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
 		}
-		names, err := goNames(path)
+		names, err := fieldAccessorNames(path)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)
 			continue
 		}
 		if !slices.ContainsFunc(dirs, func(d string) bool {
-			return slices.ContainsFunc(names, func(n string) bool { return l.reads[d][n] })
+			return slices.ContainsFunc(names, func(n string) bool { return l.usedNames[d][n] })
 		}) {
 			t.Errorf("%s: %q does not read it (%v)", path, where, names)
 		}
@@ -68,26 +68,26 @@ func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
 
 // readers are the packages that may read a field for the package that the line names: that one, and those of ours that it
 // imports. What is compiled into package program is read here.
-func (l *loaded) readers(where string) ([]string, error) {
+func (l *packageIndex) readerPackages(where string) ([]string, error) {
 	kind, name, scoped := strings.Cut(where, ":")
 	if !scoped {
 		kind, _, _ = strings.Cut(where, ".")
 	}
 	switch kind {
 	case "config", "compiled":
-		return []string{module + "waypoint/config"}, nil
+		return []string{modulePath + "waypoint/config"}, nil
 	case "route", "identity":
-		return l.closure(module + "waypoint/" + kind)
+		return l.importClosure(modulePath + "waypoint/" + kind)
 	case "filter":
-		return l.closure(module + "waypoint/filters/" + name)
+		return l.importClosure(modulePath + "waypoint/filters/" + name)
 	case "telemetry":
-		return l.closure(module + "telemetry/" + name)
+		return l.importClosure(modulePath + "telemetry/" + name)
 	}
 	return nil, fmt.Errorf("%q names no package", where)
 }
 
 // goNames are the Go identifiers by which the field of a message may be read, as reads has them.
-func goNames(path string) ([]string, error) {
+func fieldAccessorNames(path string) ([]string, error) {
 	i := strings.LastIndexByte(path, '.')
 	mt, err := protoregistry.GlobalTypes.FindMessageByName(protoreflect.FullName(path[:i]))
 	if err != nil {
@@ -96,13 +96,13 @@ func goNames(path string) ([]string, error) {
 	field := path[i+1:]
 	typ := reflect.TypeOf(mt.Zero().Interface()).Elem()
 	own := typ.PkgPath() + "." + typ.Name() + "."
-	if f, ok := tagged(typ, field); ok {
+	if f, ok := findTaggedField(typ, field); ok {
 		return []string{own + f, own + "Get" + f}, nil
 	}
 	if mi, ok := mt.(*protoimpl.MessageInfo); ok {
 		for _, w := range mi.OneofWrappers {
 			wt := reflect.TypeOf(w).Elem()
-			if f, ok := tagged(wt, field); ok {
+			if f, ok := findTaggedField(wt, field); ok {
 				return []string{own + "Get" + f, typ.PkgPath() + "." + wt.Name()}, nil
 			}
 		}
@@ -111,7 +111,7 @@ func goNames(path string) ([]string, error) {
 }
 
 // tagged finds the struct field of a protobuf field.
-func tagged(t reflect.Type, field string) (string, bool) {
+func findTaggedField(t reflect.Type, field string) (string, bool) {
 	for i := range t.NumField() {
 		if slices.Contains(strings.Split(t.Field(i).Tag.Get("protobuf"), ","), "name="+field) {
 			return t.Field(i).Name, true
@@ -121,41 +121,41 @@ func tagged(t reflect.Type, field string) (string, bool) {
 }
 
 // loaded is our packages, type-checked.
-type loaded struct {
+type packageIndex struct {
 	imports map[string][]string
 	// reads has "import path.Type.Method", "import path.Type.Field" and "import path.Type", by the package that uses it.
-	reads map[string]map[string]bool
+	usedNames map[string]map[string]bool
 }
 
-type listed struct {
+type goListPackage struct {
 	ImportPath, Dir, Export string
 	GoFiles, Imports        []string
 }
 
-func load(t *testing.T) *loaded {
+func getPackageIndex(t *testing.T) *packageIndex {
 	t.Helper()
-	if packages == nil {
-		packages = loadPackages(t)
+	if cachedPackageIndex == nil {
+		cachedPackageIndex = loadPackages(t)
 	}
-	return packages
+	return cachedPackageIndex
 }
 
 // packages is loaded once for all tests, which run one after the other.
-var packages *loaded
+var cachedPackageIndex *packageIndex
 
-func loadPackages(t *testing.T) *loaded {
+func loadPackages(t *testing.T) *packageIndex {
 	t.Helper()
 	// Compiled as make test does it, which has done most of it by now.
 	cmd := exec.Command("go", "list", "-gcflags=all=-dwarf=false", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,Imports",
-		module+"waypoint/...", module+"telemetry/...")
+		modulePath+"waypoint/...", modulePath+"telemetry/...")
 	cmd.Stderr = os.Stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	all := map[string]*listed{}
+	all := map[string]*goListPackage{}
 	for dec := json.NewDecoder(strings.NewReader(string(out))); ; {
-		p := &listed{}
+		p := &goListPackage{}
 		if err := dec.Decode(p); err == io.EOF {
 			break
 		} else if err != nil {
@@ -163,27 +163,27 @@ func loadPackages(t *testing.T) *loaded {
 		}
 		all[p.ImportPath] = p
 	}
-	l := &loaded{imports: map[string][]string{}, reads: map[string]map[string]bool{}}
+	l := &packageIndex{imports: map[string][]string{}, usedNames: map[string]map[string]bool{}}
 	fset := token.NewFileSet()
 	imp := importer.ForCompiler(fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(all[path].Export) })
 	for path, p := range all {
-		if strings.HasPrefix(path, module) {
+		if strings.HasPrefix(path, modulePath) {
 			l.imports[path] = p.Imports
-			l.reads[path] = uses(t, fset, imp, p)
+			l.usedNames[path] = collectUsedNames(t, fset, imp, p)
 		}
 	}
 	return l
 }
 
 // closure is a package and those of ours that it imports, directly or not.
-func (l *loaded) closure(path string) ([]string, error) {
-	if l.reads[path] == nil {
+func (l *packageIndex) importClosure(path string) ([]string, error) {
+	if l.usedNames[path] == nil {
 		return nil, fmt.Errorf("there is no package %s", path)
 	}
 	out := []string{path}
 	for i := 0; i < len(out); i++ {
 		for _, p := range l.imports[out[i]] {
-			if strings.HasPrefix(p, module) && !slices.Contains(out, p) {
+			if strings.HasPrefix(p, modulePath) && !slices.Contains(out, p) {
 				out = append(out, p)
 			}
 		}
@@ -192,7 +192,7 @@ func (l *loaded) closure(path string) ([]string, error) {
 }
 
 // uses collects what a package uses of others' types.
-func uses(t *testing.T, fset *token.FileSet, imp types.Importer, p *listed) map[string]bool {
+func collectUsedNames(t *testing.T, fset *token.FileSet, imp types.Importer, p *goListPackage) map[string]bool {
 	t.Helper()
 	var files []*ast.File
 	for _, name := range p.GoFiles {

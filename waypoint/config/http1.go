@@ -13,25 +13,25 @@ import (
 
 // headerCase reads header_key_format: how names are written in HTTP/1.1. istiod sends preserve_case for both sides with ProxyConfig's
 // proxyHeaders.preserveHttp1HeaderCase. Another formatter is reported by the census, and names are written in lower case.
-func (d *decoder) headerCase(o *corev3.Http1ProtocolOptions) header.Case {
+func (d *anyDecoder) compileHeaderCase(o *corev3.Http1ProtocolOptions) header.CaseFormat {
 	switch f := o.GetHeaderKeyFormat().GetHeaderFormat().(type) {
 	case *corev3.Http1ProtocolOptions_HeaderKeyFormat_ProperCaseWords_:
-		return header.Case{Proper: true}
+		return header.CaseFormat{ProperCase: true}
 	case *corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter:
-		e, err := d.any(f.StatefulFormatter.GetTypedConfig())
+		e, err := d.unpack(f.StatefulFormatter.GetTypedConfig())
 		if c, ok := e.Message.(*casev3.PreserveCaseFormatterConfig); ok && err == nil {
 			proper := casev3.PreserveCaseFormatterConfig_PROPER_CASE
-			return header.Case{Keep: true, ProperAdded: c.GetFormatterTypeOnEnvoyHeaders() == proper}
+			return header.CaseFormat{Preserve: true, ProperCaseAdded: c.GetFormatterTypeOnEnvoyHeaders() == proper}
 		}
 	}
-	return header.Case{}
+	return header.CaseFormat{}
 }
 
 // http1Requests compiles the options that change how HTTP/1.1 requests are parsed.
-func (c *chainCompiler) http1Requests(o *corev3.Http1ProtocolOptions, h *compiled.HTTP) {
+func (c *chainCompiler) compileHTTP1Options(o *corev3.Http1ProtocolOptions, h *compiled.HTTPManager) {
 	h.RejectAbsoluteURL = !xdsvalue.Or(o.GetAllowAbsoluteUrl(), true)
 	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {
-		names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: patterns})
+		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: patterns})
 		if err != nil {
 			c.fail("http_protocol_options.ignore_http_11_upgrade: %w", err)
 		}

@@ -19,7 +19,7 @@ import (
 const hello5000 = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"
 
 // edit decodes a resource, changes it and puts it back.
-func edit[T proto.Message](t testing.TB, set Set, name string, into T, change func(T)) {
+func editResource[T proto.Message](t testing.TB, set ResourceSet, name string, into T, change func(T)) {
 	t.Helper()
 	if err := proto.Unmarshal(set[name].Raw, into); err != nil {
 		t.Fatal(err)
@@ -32,11 +32,11 @@ func edit[T proto.Message](t testing.TB, set Set, name string, into T, change fu
 	set[name] = Resource{Raw: raw}
 }
 
-func chainsOf(p *compiled.Program) map[string]*compiled.Chain {
+func chainsByName(p *compiled.Config) map[string]*compiled.Chain {
 	out := map[string]*compiled.Chain{}
-	p.Clusters["main_internal"].Internal.Ranges.All(func(_ netip.Prefix, m *compiled.PortMatch) {
+	p.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, m *compiled.PortMatch) {
 		for _, leaf := range m.Ports {
-			for _, c := range []*compiled.Chain{leaf.Chain, leaf.H2C, leaf.Else} {
+			for _, c := range []*compiled.Chain{leaf.Chain, leaf.H2C, leaf.Default} {
 				if c != nil {
 					out[c.Name] = c
 				}
@@ -47,25 +47,25 @@ func chainsOf(p *compiled.Program) map[string]*compiled.Chain {
 }
 
 // A push makes anew what it touches. Everything else in the Program is the same pointer as before.
-func TestWhatAPushTouches(t *testing.T) {
+func TestPushRecompilesOnlyAffectedParts(t *testing.T) {
 	const service7000, service9000 = "inbound-vip|7000|http|helloworld.default.svc.cluster.local", "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
 	for _, push := range []struct {
-		what    string
-		typeURL string
-		name    string
-		change  func(Set)
-		anew    []string
+		desc       string
+		typeURL    string
+		name       string
+		change     func(ResourceSet)
+		recompiled []string
 	}{
-		{"a service has an endpoint less", TypeEndpoint, hello5000, func(s Set) {
-			edit(t, s, hello5000, &endpointv3.ClusterLoadAssignment{}, func(m *endpointv3.ClusterLoadAssignment) {
+		{"a service has an endpoint less", TypeEndpoint, hello5000, func(s ResourceSet) {
+			editResource(t, s, hello5000, &endpointv3.ClusterLoadAssignment{}, func(m *endpointv3.ClusterLoadAssignment) {
 				m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 			})
 		}, []string{"cluster " + hello5000}},
-		{"a service has another connect timeout", TypeCluster, hello5000, func(s Set) {
-			edit(t, s, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.ConnectTimeout = durationpb.New(time.Minute) })
+		{"a service has another connect timeout", TypeCluster, hello5000, func(s ResourceSet) {
+			editResource(t, s, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.ConnectTimeout = durationpb.New(time.Minute) })
 		}, []string{"cluster " + hello5000}},
-		{"a filter of a service has another name", TypeListener, "main_internal", func(s Set) {
-			edit(t, s, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+		{"a filter of a service has another name", TypeListener, "main_internal", func(s ResourceSet) {
+			editResource(t, s, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
 				for _, fc := range l.FilterChains {
 					if fc.GetName() == hello5000 {
 						fc.Filters[0].Name = "renamed"
@@ -73,50 +73,50 @@ func TestWhatAPushTouches(t *testing.T) {
 				}
 			})
 		}, []string{"chain " + hello5000, "cluster main_internal"}}, // the cluster leads to the listener
-		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s Set) {
-			edit(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009 })
+		{"tunnels lead to another port", TypeCluster, "connect_originate", func(s ResourceSet) {
+			editResource(t, s, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) { m.GetOriginalDstLbConfig().UpstreamPortOverride.Value = 15009 })
 		}, []string{"cluster connect_originate", "cluster encap", "cluster " + hello5000, "cluster " + service7000, "cluster " + service9000}},
-		{"tunnels begin in another way", TypeListener, "connect_originate", func(s Set) {
-			edit(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
+		{"tunnels begin in another way", TypeListener, "connect_originate", func(s ResourceSet) {
+			editResource(t, s, "connect_originate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
 		}, []string{"cluster encap", "cluster " + hello5000, "cluster " + service7000, "cluster " + service9000}},
-		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s Set) {
-			edit(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
+		{"the HBONE port has another filter name", TypeListener, "connect_terminate", func(s ResourceSet) {
+			editResource(t, s, "connect_terminate", &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.FilterChains[0].Filters[0].Name = "x" })
 		}, []string{"listener connect_terminate"}},
-		{"a service goes", TypeCluster, hello5000, func(s Set) { delete(s, hello5000) }, nil},
-		{"everything comes again as it was", TypeListener, "main_internal", func(s Set) {
+		{"a service goes", TypeCluster, hello5000, func(s ResourceSet) { delete(s, hello5000) }, nil},
+		{"everything comes again as it was", TypeListener, "main_internal", func(s ResourceSet) {
 			for name, r := range s {
 				s[name] = Resource{Raw: slices.Clone(r.Raw)}
 			}
 		}, nil},
 	} {
-		for _, told := range []bool{true, false} {
-			c, res := New(doubles()), samples(t)
+		for _, hinted := range []bool{true, false} {
+			c, res := New(fakeOptions()), loadSamples(t)
 			before, _ := c.Compile(res)
-			was := dump(before)
-			push.change(res.Of(push.typeURL, false))
-			var now *compiled.Program
-			if told {
+			was := dumpConfig(before)
+			push.change(res.ByType(push.typeURL, false))
+			var now *compiled.Config
+			if hinted {
 				now = c.CompileChanged(res, Changes{push.typeURL: {push.name}})
 			} else {
 				now, _ = c.Compile(res)
 			}
-			if got := anew(before, now); !slices.Equal(got, push.anew) {
-				t.Errorf("%s: anew are %v, want %v", push.what, got, push.anew)
+			if got := recompiledParts(before, now); !slices.Equal(got, push.recompiled) {
+				t.Errorf("%s: anew are %v, want %v", push.desc, got, push.recompiled)
 			}
-			if now.Version != before.Version+1 || dump(before) != was {
-				t.Errorf("%s: the Program before has changed, or has the same version", push.what)
+			if now.Version != before.Version+1 || dumpConfig(before) != was {
+				t.Errorf("%s: the Program before has changed, or has the same version", push.desc)
 			}
-			if want, _ := New(doubles()).Compile(res); dump(now) != dump(want) {
-				t.Errorf("%s: it is not what the resources say:\n%s", push.what, firstDifference(dump(want), dump(now)))
+			if want, _ := New(fakeOptions()).Compile(res); dumpConfig(now) != dumpConfig(want) {
+				t.Errorf("%s: it is not what the resources say:\n%s", push.desc, firstDifference(dumpConfig(want), dumpConfig(now)))
 			}
 		}
 	}
 }
 
 // anew names the parts of b that are not the same pointers in a.
-func anew(a, b *compiled.Program) []string {
+func recompiledParts(a, b *compiled.Config) []string {
 	var out []string
-	old, now := chainsOf(a), chainsOf(b)
+	old, now := chainsByName(a), chainsByName(b)
 	for name := range now {
 		if old[name] != now[name] {
 			out = append(out, "chain "+name)
@@ -136,9 +136,9 @@ func anew(a, b *compiled.Program) []string {
 	return out
 }
 
-func TestEndpointsArriveAndGo(t *testing.T) {
-	c := New(doubles())
-	res := samples(t)
+func TestClusterWarmsWithAssignment(t *testing.T) {
+	c := New(fakeOptions())
+	res := loadSamples(t)
 	cla := res.Endpoints[hello5000]
 	delete(res.Endpoints, hello5000)
 	p, _ := c.Compile(res)
@@ -156,8 +156,8 @@ func TestEndpointsArriveAndGo(t *testing.T) {
 }
 
 func TestRemovedResourcesAreForgotten(t *testing.T) {
-	c := New(doubles())
-	res := samples(t)
+	c := New(fakeOptions())
+	res := loadSamples(t)
 	c.Compile(res)
 	delete(res.Clusters, hello5000)
 	delete(res.Listeners, "connect_originate")
@@ -165,7 +165,7 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	if p.Clusters[hello5000] != nil || slices.Contains(c.EDSNames(), hello5000) {
 		t.Error("the cluster is still there")
 	}
-	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.Refused == nil || len(ep.Hops) > 0 {
+	if ep := p.Clusters["inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"].Endpoints[0]; ep.ConfigErr == nil || len(ep.Hops) > 0 {
 		t.Error("the endpoint still has a way")
 	}
 	if p, _ = c.Compile(Resources{}); len(p.Clusters)+len(p.Listeners) != 0 || len(c.SecretNames()) != 0 {
@@ -173,13 +173,13 @@ func TestRemovedResourcesAreForgotten(t *testing.T) {
 	}
 }
 
-func TestNames(t *testing.T) {
-	c := New(doubles())
-	c.Compile(samples(t))
+func TestSubscriptionNames(t *testing.T) {
+	c := New(fakeOptions())
+	c.Compile(loadSamples(t))
 	if n := c.EDSNames(); len(n) != 5 {
 		t.Errorf("EDS names %v", n)
 	}
-	if n := c.SecretNames(); !slices.Equal(n, []Secret{{"ROOTCA", false}, {"default", false}}) {
+	if n := c.SecretNames(); !slices.Equal(n, []SecretRef{{"ROOTCA", false}, {"default", false}}) {
 		t.Errorf("secrets %v", n)
 	}
 	if len(c.ECDSNames())+len(c.RDSNames()) != 0 {

@@ -28,28 +28,28 @@ import (
 // loadBalancing reads the policy in the two forms that there are: an enum with messages of options, and a list of extensions, which
 // goes before it. Both come from istiod. Which endpoint gets a request is no question of security, and so a policy that is not known
 // here is replaced by LEAST_REQUEST, istiod's default, and noted.
-func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb compiled.LB, notes []string) {
-	lb = compiled.LB{
-		ChoiceCount:    2,     // Envoy: power of two choices
-		PanicThreshold: 50,    // Envoy; istiod sends 0
-		MinRingSize:    1024,  // Envoy
-		MaglevTable:    65537, // Envoy
+func (d *anyDecoder) compileLBConfig(c *clusterv3.Cluster) (lb compiled.LBConfig, notes []string) {
+	lb = compiled.LBConfig{
+		ChoiceCount:     2,     // Envoy: power of two choices
+		PanicThreshold:  50,    // Envoy; istiod sends 0
+		MinRingSize:     1024,  // Envoy
+		MaglevTableSize: 65537, // Envoy
 	}
 	common := c.GetCommonLbConfig()
 	lb.PanicThreshold = xdsvalue.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
 	lb.LocalityWeighted = common.GetLocalityWeightedLbConfig() != nil
 	if p := c.GetLoadBalancingPolicy(); p != nil {
-		return lb, d.lbExtensions(&lb, p, false)
+		return lb, d.compileLBPolicyList(&lb, p, false)
 	}
 	switch c.GetLbPolicy() {
 	case clusterv3.Cluster_ROUND_ROBIN:
 		lb.Policy = compiled.RoundRobin
 		o := c.GetRoundRobinLbConfig().GetSlowStartConfig()
-		lb.SlowStart = slowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
+		lb.SlowStart = compileSlowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
 	case clusterv3.Cluster_LEAST_REQUEST:
 		lb.Policy = compiled.LeastRequest
 		o := c.GetLeastRequestLbConfig().GetSlowStartConfig()
-		lb.SlowStart = slowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
+		lb.SlowStart = compileSlowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
 	case clusterv3.Cluster_RANDOM:
 		lb.Policy = compiled.Random
 	case clusterv3.Cluster_RING_HASH:
@@ -59,40 +59,40 @@ func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb compiled.LB, notes []s
 	case clusterv3.Cluster_CLUSTER_PROVIDED:
 		lb.Policy = compiled.ClusterProvided
 	default:
-		notes = append(notes, instead("lb_policy", c.GetLbPolicy()))
+		notes = append(notes, lbFallbackNote("lb_policy", c.GetLbPolicy()))
 	}
 	lb.ChoiceCount = xdsvalue.Or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
 	lb.MinRingSize = xdsvalue.Or(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
-	lb.MaglevTable = xdsvalue.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTable)
+	lb.MaglevTableSize = xdsvalue.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTableSize)
 	return lb, notes
 }
 
-func instead(field string, policy any) string {
+func lbFallbackNote(field string, policy any) string {
 	return fmt.Sprintf("%s: %v is not supported; using LEAST_REQUEST", field, policy)
 }
 
 // lbExtensions takes the first policy of a list that is known, as Envoy does. Those before it are noted, since Envoy may know them.
 // within: the list is that of a policy for localities.
-func (d *decoder) lbExtensions(lb *compiled.LB, p *clusterv3.LoadBalancingPolicy, within bool) (notes []string) {
+func (d *anyDecoder) compileLBPolicyList(lb *compiled.LBConfig, p *clusterv3.LoadBalancingPolicy, nested bool) (notes []string) {
 	found, unknown := false, ""
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
 		if found {
-			d.counted(a)
+			d.markCounted(a)
 			continue
 		}
-		more, ok := d.lbExtension(lb, a, within)
+		more, ok := d.compileLBExtension(lb, a, nested)
 		notes = append(notes, more...)
 		if found = ok; !ok {
-			if unknown = typeName(a.GetTypeUrl()); typedStruct[unknown] {
-				e, _ := d.any(a) //nolint:errcheck // what is wrong with it makes it no better known
+			if unknown = typeName(a.GetTypeUrl()); typedStructTypes[unknown] {
+				e, _ := d.unpack(a) //nolint:errcheck // what is wrong with it makes it no better known
 				unknown = e.Type
 			}
-			d.counted(a)
+			d.markCounted(a)
 		}
 	}
 	if !found {
-		notes = append(notes, instead("load_balancing_policy", cmp.Or(unknown, "an empty list")))
+		notes = append(notes, lbFallbackNote("load_balancing_policy", cmp.Or(unknown, "an empty list")))
 	} else if unknown != "" {
 		notes = append(notes, fmt.Sprintf("load_balancing_policy: %s is not supported; using the next policy in the list", unknown))
 	}
@@ -100,26 +100,26 @@ func (d *decoder) lbExtensions(lb *compiled.LB, p *clusterv3.LoadBalancingPolicy
 }
 
 // lbExtension reads one policy, and tells whether it is known.
-func (d *decoder) lbExtension(lb *compiled.LB, a *anypb.Any, within bool) (notes []string, known bool) {
-	e, err := d.any(a)
+func (d *anyDecoder) compileLBExtension(lb *compiled.LBConfig, a *anypb.Any, nested bool) (notes []string, known bool) {
+	e, err := d.unpack(a)
 	if err != nil {
 		return nil, false
 	}
 	weighted := func(c *lbv3.LocalityLbConfig) {
 		lb.LocalityWeighted = lb.LocalityWeighted || c.GetLocalityWeightedLbConfig() != nil
 	}
-	slowly := func(c *lbv3.SlowStartConfig) {
-		lb.SlowStart = slowStart(c.GetSlowStartWindow(), c.GetAggression(), c.GetMinWeightPercent())
+	setSlowStart := func(c *lbv3.SlowStartConfig) {
+		lb.SlowStart = compileSlowStart(c.GetSlowStartWindow(), c.GetAggression(), c.GetMinWeightPercent())
 	}
 	switch m := e.Message.(type) {
 	case *roundv3.RoundRobin:
 		lb.Policy = compiled.RoundRobin
-		slowly(m.GetSlowStartConfig())
+		setSlowStart(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *leastv3.LeastRequest:
 		lb.Policy = compiled.LeastRequest
 		lb.ChoiceCount = xdsvalue.Or(m.GetChoiceCount(), lb.ChoiceCount)
-		slowly(m.GetSlowStartConfig())
+		setSlowStart(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *randomv3.Random:
 		lb.Policy = compiled.Random
@@ -130,19 +130,19 @@ func (d *decoder) lbExtension(lb *compiled.LB, a *anypb.Any, within bool) (notes
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *maglevv3.Maglev:
 		lb.Policy = compiled.Maglev
-		lb.MaglevTable = xdsvalue.Or(m.GetTableSize(), lb.MaglevTable)
+		lb.MaglevTableSize = xdsvalue.Or(m.GetTableSize(), lb.MaglevTableSize)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *providedv3.ClusterProvided:
 		lb.Policy = compiled.ClusterProvided
 	case *byloadv3.ClientSideWeightedRoundRobin:
-		lb.Policy, lb.Loads = compiled.ByLoad, loadReports(m)
-		slowly(m.GetSlowStartConfig())
+		lb.Policy, lb.LoadReports = compiled.ClientSideWRR, compileLoadReports(m)
+		setSlowStart(m.GetSlowStartConfig())
 	case *wrrv3.WrrLocality: // localities by weight, and a policy of its own for the endpoints of each
-		if within {
+		if nested {
 			return nil, false
 		}
 		lb.LocalityWeighted = true
-		return d.lbExtensions(lb, m.GetEndpointPickingPolicy(), true), true
+		return d.compileLBPolicyList(lb, m.GetEndpointPickingPolicy(), true), true
 	default:
 		return nil, false
 	}
@@ -150,8 +150,8 @@ func (d *decoder) lbExtension(lb *compiled.LB, a *anypb.Any, within bool) (notes
 }
 
 // loadReports fills in Envoy's defaults.
-func loadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReports {
-	return &compiled.LoadReports{
+func compileLoadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReportConfig {
+	return &compiled.LoadReportConfig{
 		Blackout:     xdsvalue.Duration(m.GetBlackoutPeriod(), 10*time.Second),
 		Expiration:   xdsvalue.Duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
 		Update:       max(xdsvalue.Duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
@@ -161,11 +161,11 @@ func loadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReports
 }
 
 // slowStart fills in Envoy's defaults.
-func slowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, least *typev3.Percent) *compiled.SlowStart {
+func compileSlowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, minWeight *typev3.Percent) *compiled.SlowStart {
 	if window.AsDuration() <= 0 {
 		return nil
 	}
-	s := &compiled.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(least, 10)/100, 0), 1)}
+	s := &compiled.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(minWeight, 10)/100, 0), 1)}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a
 	}

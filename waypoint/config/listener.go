@@ -19,109 +19,109 @@ import (
 
 // compiledListener is a Listener with its chains. One that only forwards has a path in their place.
 type compiledListener struct {
-	message [][]byte // the serialised Listener, in parts
-	chains  []*compiledChain
-	faulty  []*compiledChain // those of them that have something wrong
+	rawParts     [][]byte // the serialised Listener, in parts
+	chains       []*compiledChain
+	faultyChains []*compiledChain // those of them that have something wrong
 
 	// It has a socket, or is an internal one; both if it did not decode.
 	socket   *compiled.Listener
-	dispatch *compiled.Dispatch
-	ranges   []*compiledRange // of the matcher
-	findings []*tally
+	internal *compiled.InternalListener
+	ipRanges []*compiledRange // of the matcher
+	usage    []*fieldUsage
 	notes    []string
 
-	template *path // without the cluster that it leads to
-	path     *path // with that cluster
+	unresolvedForwarder *tunnelForwarder // without the cluster that it leads to
+	forwarder           *tunnelForwarder // with that cluster
 
-	served bool // an earlier version did not refuse
+	everServed bool // an earlier version did not refuse
 }
 
 // refused says why nobody is served by it, whatever its chains are, and wherever its path leads.
-func (l *compiledListener) refused() error {
+func (l *compiledListener) configErr() error {
 	switch {
-	case l.template != nil:
-		return l.template.err
-	case l.dispatch != nil:
-		return l.dispatch.Refused
+	case l.unresolvedForwarder != nil:
+		return l.unresolvedForwarder.err
+	case l.internal != nil:
+		return l.internal.ConfigErr
 	}
-	return l.socket.Refused
+	return l.socket.ConfigErr
 }
 
 // listener compiles a Listener with its chains. old is what it was before: what would come out the same is taken from there.
-func (g *graph) listener(name string, r Resource, old *compiledListener) *compiledListener {
-	out := &compiledListener{message: r.parts(), served: old != nil && (old.served || old.refused() == nil)}
-	l, chains, err := r.take()
+func (g *resourceGraph) compileListener(name string, r Resource, old *compiledListener) *compiledListener {
+	out := &compiledListener{rawParts: r.rawParts(), everServed: old != nil && (old.everServed || old.configErr() == nil)}
+	l, chains, err := r.takeListener()
 	if err != nil { // it refuses wherever it may stand
-		out.socket = &compiled.Listener{Name: name, Refused: err}
-		out.dispatch = &compiled.Dispatch{Name: name, Ranges: compiled.NewRanges(0), Refused: err}
+		out.socket = &compiled.Listener{Name: name, ConfigErr: err}
+		out.internal = &compiled.InternalListener{Name: name, Addresses: compiled.NewAddressTable(0), ConfigErr: err}
 		return out
 	}
-	c := &listenerCompiler{decoder: newDecoder(), graph: g, listener: l, out: out, old: old}
+	c := &listenerCompiler{anyDecoder: newAnyDecoder(), resourceGraph: g, listener: l, result: out, previous: old}
 	if old == nil {
-		c.old = &compiledListener{}
+		c.previous = &compiledListener{}
 	}
-	if len(chains) == 1 && c.forwards(&chains[0]) {
+	if len(chains) == 1 && c.tryCompileForwarder(&chains[0]) {
 		return out
 	}
-	c.chains(chains)
-	c.defaultChain()
-	logs, notes, err := c.opt.accessLogs(l.GetAccessLog())
+	c.compileChains(chains)
+	c.compileDefaultChain()
+	logs, notes, err := c.opt.compileAccessLogs(l.GetAccessLog())
 	if out.notes = notes; err != nil {
 		out.notes = append(out.notes, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
-		c.socket(l)
+		c.compileSocketListener(l)
 	} else {
-		c.dispatch(l, logs)
+		c.compileInternalListener(l, logs)
 	}
 	return out
 }
 
 // listenerCompiler compiles one listener.
 type listenerCompiler struct {
-	*decoder
-	*graph
-	listener *listenerv3.Listener // without filter_chains
-	out, old *compiledListener
+	*anyDecoder
+	*resourceGraph
+	listener         *listenerv3.Listener // without filter_chains
+	result, previous *compiledListener
 }
 
 // forwards compiles a listener that sends all connections along a path. It returns false for any other.
-func (c *listenerCompiler) forwards(chain *chainField) bool {
-	fc, err := decodeChain(chain.raw())
-	if err != nil || !isPath(c.listener, fc, c.decoder) {
+func (c *listenerCompiler) tryCompileForwarder(chain *rawChain) bool {
+	fc, err := decodeChain(chain.message())
+	if err != nil || !isTunnelForwarder(c.listener, fc, c.anyDecoder) {
 		return false
 	}
-	p := c.compilePath(c.listener, fc, c.opt.Baggage)
-	c.out.findings = []*tally{c.census.take(c.decoder, c.listener, fc)}
-	if err := errors.Join(chain.invalid, refusedBy(c.out.findings...)); err != nil && p.err == nil {
-		p.err = fmt.Errorf("listener %q: %w", p.listener, err)
+	p := c.compileForwarder(c.listener, fc, c.opt.Baggage)
+	c.result.usage = []*fieldUsage{c.counter.countFields(c.anyDecoder, c.listener, fc)}
+	if err := errors.Join(chain.validationErr, failClosedError(c.result.usage...)); err != nil && p.err == nil {
+		p.err = fmt.Errorf("listener %q: %w", p.listenerName, err)
 	}
-	c.out.template = p
+	c.result.unresolvedForwarder = p
 	return true
 }
 
 // chains compiles filter_chains.
-func (c *listenerCompiler) chains(fields []chainField) {
-	before := earlier[compiledChain]{parts: c.old.filterChains(), key: func(ch *compiledChain) string { return ch.name }}
-	c.out.chains = make([]*compiledChain, 0, len(fields)+1)
+func (c *listenerCompiler) compileChains(fields []rawChain) {
+	before := prevIndex[compiledChain]{parts: c.previous.filterChains(), keyOf: func(ch *compiledChain) string { return ch.name }}
+	c.result.chains = make([]*compiledChain, 0, len(fields)+1)
 	for i := range fields {
-		raw := fields[i].raw()
+		raw := fields[i].message()
 		last := before.find(chainName(raw))
 		ch := last
-		if last == nil || !same(last.raw, raw) || last.of == c.out || !c.current(&last.inputs) { // of two that are equal, one is compiled anew
-			ch = c.chain(&fields[i])
-			if ch.name == "" && len(c.old.filterChains()) != 1 { // An unnamed chain is recognized only if it is the only one.
+		if last == nil || !equalBytes(last.raw, raw) || last.listener == c.result || !c.inputsUnchanged(&last.inputs) { // of two that are equal, one is compiled anew
+			ch = c.compileRawChain(&fields[i])
+			if ch.name == "" && len(c.previous.filterChains()) != 1 { // An unnamed chain is recognized only if it is the only one.
 				last = nil
 			}
-			c.succeed(ch, last)
+			c.finishChain(ch, last)
 		}
 		ch.raw = raw // the same bytes as before, if it was there: the old listener can go
-		c.add(ch)
+		c.addChain(ch)
 	}
 }
 
 // defaultChain compiles the chain for connections that no other takes.
-func (c *listenerCompiler) defaultChain() {
+func (c *listenerCompiler) compileDefaultChain() {
 	fc := c.listener.GetDefaultFilterChain()
 	if fc == nil {
 		return
@@ -133,15 +133,15 @@ func (c *listenerCompiler) defaultChain() {
 	if ch.raw, err = proto.Marshal(fc); err != nil {
 		ch.raw = nil // a version of it that cannot be honoured would miss them
 	}
-	c.succeed(ch, c.old.defaultChain())
-	c.add(ch)
+	c.finishChain(ch, c.previous.defaultChain())
+	c.addChain(ch)
 }
 
-func (c *listenerCompiler) add(ch *compiledChain) {
-	ch.of = c.out
-	c.out.chains = append(c.out.chains, ch)
-	if ch.faulty {
-		c.out.faulty = append(c.out.faulty, ch)
+func (c *listenerCompiler) addChain(ch *compiledChain) {
+	ch.listener = c.result
+	c.result.chains = append(c.result.chains, ch)
+	if ch.hasFaults {
+		c.result.faultyChains = append(c.result.faultyChains, ch)
 	}
 }
 
@@ -162,7 +162,7 @@ func (l *compiledListener) filterChains() []*compiledChain {
 }
 
 // socket compiles a listener with an address: the HBONE port.
-func (c *listenerCompiler) socket(l *listenerv3.Listener) {
+func (c *listenerCompiler) compileSocketListener(l *listenerv3.Listener) {
 	out := &compiled.Listener{Name: l.GetName()}
 	var errs []error
 	addrs := []*corev3.Address{l.GetAddress()}
@@ -186,16 +186,16 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 	if l.GetUseOriginalDst().GetValue() {
 		errs = append(errs, errors.New("use_original_dst: not supported"))
 	}
-	switch chains := c.out.chains; {
+	switch chains := c.result.chains; {
 	case len(chains) == 0:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
-	case len(chains) == 1 && (chains[0].isDefault || !chains[0].matched):
-		out.Chain, out.TLS = chains[0].out, chains[0].tls
+	case len(chains) == 1 && (chains[0].isDefault || !chains[0].hasChainMatch):
+		out.Chain, out.TLS = chains[0].result, chains[0].tls
 	default:
 		errs = append(errs, fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port supports only a single catch-all chain", len(chains)))
 	}
-	c.out.socket, c.out.findings = out, []*tally{c.census.take(c.decoder, l)}
-	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
+	c.result.socket, c.result.usage = out, []*fieldUsage{c.counter.countFields(c.anyDecoder, l)}
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.usage...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -214,63 +214,63 @@ func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 const defaultInspectTimeout = 15 * time.Second
 
 // dispatch compiles an internal listener, which picks a chain by where a tunnel leads.
-func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.AccessLog) {
-	out := &compiled.Dispatch{
+func (c *listenerCompiler) compileInternalListener(l *listenerv3.Listener, logs []filter.AccessLog) {
+	out := &compiled.InternalListener{
 		Name:              l.GetName(),
 		InspectTimeout:    xdsvalue.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
-		Logs:              logs,
+		AccessLogs:        logs,
 	}
 	var errs []error
 	for _, f := range l.GetListenerFilters() {
-		if err := c.listenerFilter(out, f); err != nil {
+		if err := c.compileListenerFilter(out, f); err != nil {
 			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
 		}
 	}
-	chains := c.out.filterChains()
-	m := &matching{
-		graph: c.graph, of: c.out, d: c.decoder, out: out, chains: make(map[string]*compiledChain, len(chains)),
-		before: earlier[compiledRange]{parts: c.old.ranges, key: func(r *compiledRange) string { return r.raw }},
+	chains := c.result.filterChains()
+	m := &matcherCompiler{
+		resourceGraph: c.resourceGraph, listener: c.result, decoder: c.anyDecoder, result: out, chainsByName: make(map[string]*compiledChain, len(chains)),
+		prevRanges: prevIndex[compiledRange]{parts: c.previous.ipRanges, keyOf: func(r *compiledRange) string { return r.raw }},
 	}
 	matched := 0
 	for _, ch := range chains {
-		if _, ok := m.chains[ch.name]; !ok {
-			m.chains[ch.name] = ch
+		if _, ok := m.chainsByName[ch.name]; !ok {
+			m.chainsByName[ch.name] = ch
 		}
-		if ch.matched {
+		if ch.hasChainMatch {
 			matched++
 		}
 		if ch.tls != nil {
 			errs = append(errs, fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
 		}
 	}
-	if def := c.out.defaultChain(); def != nil {
-		out.Else = takesAll(def)
+	if def := c.result.defaultChain(); def != nil {
+		out.DefaultMatch = catchAllMatch(def)
 	}
 	switch {
 	case l.GetFilterChainMatcher() != nil:
-		m.distinct = len(m.chains) == len(chains)
+		m.uniqueNames = len(m.chainsByName) == len(chains)
 		errs = append(errs, m.compile(l.GetFilterChainMatcher()))
-		slices.Sort(m.refused) // its order is that of a map
+		slices.Sort(m.leafErrors) // its order is that of a map
 	case matched > 0:
 		errs = append(errs, errors.New("filter_chains: filter_chain_match is not supported on an internal listener; use filter_chain_matcher"))
 	case len(chains) == 1:
-		out.Else = takesAll(chains[0])
+		out.DefaultMatch = catchAllMatch(chains[0])
 	case len(chains) > 1:
 		errs = append(errs, fmt.Errorf("filter_chains: found %d chains but no filter_chain_matcher to select one", len(chains)))
-	case out.Else == nil:
+	case out.DefaultMatch == nil:
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	}
-	if out.Ranges == nil {
-		out.Ranges = compiled.NewRanges(0)
+	if out.Addresses == nil {
+		out.Addresses = compiled.NewAddressTable(0)
 	}
-	c.out.dispatch, c.out.ranges = out, m.kept
-	c.out.findings = slices.Concat(m.findings, []*tally{c.census.take(c.decoder, l)})
-	c.out.notes = append(c.out.notes, m.refused...)
-	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
+	c.result.internal, c.result.ipRanges = out, m.ipRanges
+	c.result.usage = slices.Concat(m.usage, []*fieldUsage{c.counter.countFields(c.anyDecoder, l)})
+	c.result.notes = append(c.result.notes, m.leafErrors...)
+	out.ConfigErr = errors.Join(append(errs, failClosedError(c.result.usage...))...)
 }
 
-func takesAll(ch *compiledChain) *compiled.PortMatch {
-	return &compiled.PortMatch{Any: &compiled.ProtocolMatch{Chain: ch.out}}
+func catchAllMatch(ch *compiledChain) *compiled.PortMatch {
+	return &compiled.PortMatch{AnyPort: &compiled.ProtocolMatch{Chain: ch.result}}
 }

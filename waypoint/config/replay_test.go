@@ -19,32 +19,32 @@ import (
 // Pushes one after the other, each accepted by one Checker and compiled by one Compiler from what has changed, come to what a new
 // Compiler makes of all: services come and go, chains and ranges are moved, changed, doubled and damaged. With every other seed, listeners
 // come by their fields, and share those that have not changed. What was compiled before is in use for a while, and stays as it was.
-func TestPushesComeToWhatIsThere(t *testing.T) {
-	for seed := range uint64(tries(60)) {
+func TestRandomPushesMatchFreshCompile(t *testing.T) {
+	for seed := range uint64(trialCount(60)) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		all := mesh(t, 9)
+		all := generateMesh(t, 9)
 		in := Resources{}
-		check, c := NewChecker(), New(doubles())
-		c.forgetful = true
+		check, c := NewChecker(), New(fakeOptions())
+		c.disableLastGood = true
 		var trail []string
 		shared := map[string][]byte{}
-		older := map[*compiled.Program]string{}
+		older := map[*compiled.Config]string{}
 		for push := range 6 {
 			if push > 0 {
-				trail = append(trail, change(t, all, r))
+				trail = append(trail, applyRandomChange(t, all, r))
 			}
 			changes := Changes{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
-				want, set := all.Of(typeURL, true), in.Of(typeURL, true)
+				want, set := all.ByType(typeURL, true), in.ByType(typeURL, true)
 				for _, name := range slices.Sorted(maps.Keys(want)) {
-					if same(want[name].Raw, set[name].Raw) && set[name].Raw != nil {
+					if equalBytes(want[name].Raw, set[name].Raw) && set[name].Raw != nil {
 						continue
 					}
-					came := want[name]
+					received := want[name]
 					if seed%2 == 1 && typeURL == TypeListener {
-						came = byFields(came, shared)
+						received = splitIntoFields(received, shared)
 					}
-					accepted, problems := check.Accept(typeURL, name, came, set[name])
+					accepted, problems := check.Accept(typeURL, name, received, set[name])
 					accepted.Raw = want[name].Raw // for the comparisons here
 					if len(problems) > 0 {        // the one before stays in force
 						if set[name].Raw == nil {
@@ -65,26 +65,26 @@ func TestPushesComeToWhatIsThere(t *testing.T) {
 				}
 			}
 			p, rep := c.CompileChanged(in, changes), c.Report()
-			faultsAreAll(t, c)
+			checkFaultsComplete(t, c)
 			fresh := Resources{}
 			for _, typeURL := range []string{TypeCluster, TypeEndpoint, TypeListener} {
-				for name, x := range in.Of(typeURL, false) {
+				for name, x := range in.ByType(typeURL, false) {
 					accepted, _ := NewChecker().Accept(typeURL, name, Resource{Raw: x.Raw}, Resource{})
-					fresh.Of(typeURL, true)[name] = accepted
+					fresh.ByType(typeURL, true)[name] = accepted
 				}
 			}
-			anew := New(doubles())
-			p2, rep2 := anew.Compile(fresh)
-			if got, want := dump(p)+dumpReport(rep), dump(p2)+dumpReport(rep2); got != want {
+			freshCompiler := New(fakeOptions())
+			p2, rep2 := freshCompiler.Compile(fresh)
+			if got, want := dumpConfig(p)+dumpReport(rep), dumpConfig(p2)+dumpReport(rep2); got != want {
 				t.Fatalf("seed %d, after %v:\n%s%s", seed, trail, firstDifference(want, got), "")
 			}
-			older[p] = dump(p)
-			if !slices.Equal(c.EDSNames(), anew.EDSNames()) || !slices.Equal(c.SecretNames(), anew.SecretNames()) {
-				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(), anew.EDSNames(), anew.SecretNames())
+			older[p] = dumpConfig(p)
+			if !slices.Equal(c.EDSNames(), freshCompiler.EDSNames()) || !slices.Equal(c.SecretNames(), freshCompiler.SecretNames()) {
+				t.Fatalf("seed %d, after %v: names %v %v, want %v %v", seed, trail, c.EDSNames(), c.SecretNames(), freshCompiler.EDSNames(), freshCompiler.SecretNames())
 			}
 		}
 		for p, was := range older {
-			if dump(p) != was {
+			if dumpConfig(p) != was {
 				t.Fatalf("seed %d, %v: a push has changed the Program before it", seed, trail)
 			}
 		}
@@ -92,26 +92,26 @@ func TestPushesComeToWhatIsThere(t *testing.T) {
 }
 
 // change makes one change and says which.
-func change(t *testing.T, all Resources, r *rand.Rand) string {
+func applyRandomChange(t *testing.T, all Resources, r *rand.Rand) string {
 	t.Helper()
-	head, chains, err := apart(all.Listeners["main_internal"].Raw)
+	head, chains, err := splitRawListener(all.Listeners["main_internal"].Raw)
 	if err != nil {
 		t.Fatal(err)
 	}
 	i, k := r.IntN(len(chains)), r.IntN(len(chains))
-	what := ""
+	desc := ""
 	switch n := r.IntN(9); n {
 	case 0:
-		what = "a chain goes"
+		desc = "a chain goes"
 		chains = slices.Delete(chains, i, i+1)
 	case 1:
-		what = "chains change places"
+		desc = "chains change places"
 		chains[i], chains[k] = chains[k], chains[i]
 	case 2:
-		what = "a policy changes"
+		desc = "a policy changes"
 		chains[i] = []byte(strings.Replace(string(chains[i]), "allow-get", "allow-put", 1))
 	case 3:
-		what = "a chain asks for what is not supported"
+		desc = "a chain asks for what is not supported"
 		fc, err := decodeChain(chains[i])
 		if err != nil {
 			t.Fatal(err)
@@ -123,24 +123,24 @@ func change(t *testing.T, all Resources, r *rand.Rand) string {
 			t.Fatal(err)
 		}
 	case 4:
-		what = "a range goes"
-		ranges(t, head, func(m *matcherv3.IPMatcher) { m.RangeMatchers = slices.Delete(m.RangeMatchers, 0, 1) })
+		desc = "a range goes"
+		editIPMatcher(t, head, func(m *matcherv3.IPMatcher) { m.RangeMatchers = slices.Delete(m.RangeMatchers, 0, 1) })
 	case 5:
-		what = "ranges change places, one is there twice"
-		ranges(t, head, func(m *matcherv3.IPMatcher) {
+		desc = "ranges change places, one is there twice"
+		editIPMatcher(t, head, func(m *matcherv3.IPMatcher) {
 			slices.Reverse(m.RangeMatchers)
 			m.RangeMatchers = append(m.RangeMatchers, m.RangeMatchers[0])
 		})
 	case 6:
-		what = "a cluster goes"
+		desc = "a cluster goes"
 		names := slices.Sorted(maps.Keys(all.Clusters))
 		delete(all.Clusters, names[r.IntN(len(names))])
 	case 7:
-		what = "endpoints go"
+		desc = "endpoints go"
 		names := slices.Sorted(maps.Keys(all.Endpoints))
 		delete(all.Endpoints, names[r.IntN(len(names))])
 	default:
-		mutate(all, r.Uint64())
+		corruptResources(all, r.Uint64())
 		return "bytes are damaged"
 	}
 	raw, err := proto.Marshal(head)
@@ -148,13 +148,13 @@ func change(t *testing.T, all Resources, r *rand.Rand) string {
 		t.Fatal(err)
 	}
 	for _, c := range chains {
-		raw = protowire.AppendBytes(protowire.AppendTag(raw, chainsField, protowire.BytesType), c)
+		raw = protowire.AppendBytes(protowire.AppendTag(raw, filterChainsField, protowire.BytesType), c)
 	}
 	all.Listeners["main_internal"] = Resource{Raw: raw}
-	return what
+	return desc
 }
 
-func ranges(t *testing.T, l *listenerv3.Listener, f func(*matcherv3.IPMatcher)) {
+func editIPMatcher(t *testing.T, l *listenerv3.Listener, f func(*matcherv3.IPMatcher)) {
 	t.Helper()
 	m := &matcherv3.IPMatcher{}
 	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()

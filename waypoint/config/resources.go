@@ -25,37 +25,37 @@ type Resource struct {
 	// Fields has a large message instead of Raw: its fields one after the other, each serialised. Those that did not change are best the
 	// same memory as in the resource before; then nobody has to read them to see it. Nobody changes that memory either, as long as a
 	// Checker or a Compiler has had it; Programs have no part of it.
-	Fields [][]byte
+	RawFields [][]byte
 
-	cut   *listenerCut // of a listener that a Checker has accepted
-	apart *assignment  // of a large assignment that a Checker has accepted
+	splitListener   *listenerParts  // of a listener that a Checker has accepted
+	splitAssignment *lazyAssignment // of a large assignment that a Checker has accepted
 }
 
 // parts returns the serialised message as one or many parts, which are whole fields.
-func (r Resource) parts() [][]byte {
-	if r.Fields != nil {
-		return r.Fields
+func (r Resource) rawParts() [][]byte {
+	if r.RawFields != nil {
+		return r.RawFields
 	}
 	return [][]byte{r.Raw}
 }
 
 // Set is the resources of one type by name.
-type Set map[string]Resource
+type ResourceSet map[string]Resource
 
 // Resources is what istiod wants to be in force. The compiler reads the maps during Compile only.
 type Resources struct {
-	Listeners Set
-	Clusters  Set
+	Listeners ResourceSet
+	Clusters  ResourceSet
 	// Endpoints are ClusterLoadAssignments by the name that they were asked for ([Compiler.EDSNames]).
-	Endpoints Set
+	Endpoints ResourceSet
 	// Extensions are TypedExtensionConfigs (ECDS).
-	Extensions Set
-	Routes     Set
+	Extensions ResourceSet
+	Routes     ResourceSet
 }
 
 // Of returns the set of a type, nil for a type that is not compiled. With create set, an absent set is made.
-func (r *Resources) Of(typeURL string, create bool) Set {
-	var s *Set
+func (r *Resources) ByType(typeURL string, create bool) ResourceSet {
+	var s *ResourceSet
 	switch typeURL {
 	case TypeListener:
 		s = &r.Listeners
@@ -71,13 +71,13 @@ func (r *Resources) Of(typeURL string, create bool) Set {
 		return nil
 	}
 	if *s == nil && create {
-		*s = Set{}
+		*s = ResourceSet{}
 	}
 	return *s
 }
 
 // same tells whether two serialised messages are equal. Slices of one array, the usual case, are not read.
-func same(a, b []byte) bool {
+func equalBytes(a, b []byte) bool {
 	if len(a) != len(b) {
 		return false
 	}
@@ -88,10 +88,10 @@ func same(a, b []byte) bool {
 func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[0] == &b[0] }
 
 // sameParts tells whether two messages are the same parts, for which they must have been taken apart in the same way.
-func sameParts(a, b [][]byte) bool { return slices.EqualFunc(a, b, same) }
+func equalParts(a, b [][]byte) bool { return slices.EqualFunc(a, b, equalBytes) }
 
 // decode decodes a resource into a message, and returns that.
-func decode[T proto.Message](r Resource, into T) (T, error) {
+func decodeResource[T proto.Message](r Resource, into T) (T, error) {
 	if err := proto.Unmarshal(r.Raw, into); err != nil {
 		return into, fmt.Errorf("not a valid %s: %w", into.ProtoReflect().Descriptor().FullName(), err)
 	}
@@ -100,7 +100,7 @@ func decode[T proto.Message](r Resource, into T) (T, error) {
 
 // NewMessage makes an empty message of a type URL, nil if resources of that type have no meaning here.
 func NewMessage(typeURL string) proto.Message {
-	if new(Resources).Of(typeURL, true) == nil {
+	if new(Resources).ByType(typeURL, true) == nil {
 		return nil
 	}
 	t, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)

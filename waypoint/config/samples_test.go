@@ -7,13 +7,13 @@ import (
 )
 
 func TestSamplesCompileCompletely(t *testing.T) {
-	p, rep := New(doubles()).Compile(samples(t))
-	for _, r := range rep.Refusals {
+	p, rep := New(fakeOptions()).Compile(loadSamples(t))
+	for _, r := range rep.FailedParts {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
-	for _, e := range rep.Entries {
+	for _, e := range rep.UnsupportedFields {
 		if e.Class > xdsfields.Inert {
-			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.Example, e.Why)
+			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.Example, e.Reason)
 		}
 	}
 	for _, n := range rep.Notes {
@@ -22,5 +22,5 @@ func TestSamplesCompileCompletely(t *testing.T) {
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
 		t.Fatalf("listeners: %+v", p.Listeners)
 	}
-	t.Logf("%d honoured, %d inert", rep.Counts[xdsfields.Honoured], rep.Counts[xdsfields.Inert])
+	t.Logf("%d honoured, %d inert", rep.Counts[xdsfields.Supported], rep.Counts[xdsfields.Inert])
 }

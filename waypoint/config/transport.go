@@ -20,27 +20,29 @@ import (
 )
 
 // transport is a compiled upstream transport socket.
-type transport struct {
+type transportSocket struct {
 	// hops are its layers in wire order: the PROXY header goes out first, in clear, then TLS.
 	hops []compiled.Hop
 	// hostMetadata are the namespaces of endpoint metadata that an internal listener gets to see.
-	hostMetadata []string
-	secrets      []Secret
+	passthroughNamespaces []string
+	secrets               []SecretRef
 	// refused says why nothing may be sent over this socket.
-	refused error
+	configErr error
 }
 
 // passes tells whether endpoint metadata of a namespace reaches the internal listener.
-func (t *transport) passes(namespace string) bool { return slices.Contains(t.hostMetadata, namespace) }
+func (t *transportSocket) passesMetadata(namespace string) bool {
+	return slices.Contains(t.passthroughNamespaces, namespace)
+}
 
 // tellsClient tells whether a PROXY header goes out first.
-func (t *transport) tellsClient() bool {
-	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.Proxy != compiled.NoProxyProtocol })
+func (t *transportSocket) sendsProxyHeader() bool {
+	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.ProxyProtocol != compiled.NoProxyProtocol })
 }
 
 // transport compiles a transport socket; nil is plaintext.
-func (d *decoder) transport(ts *corev3.TransportSocket) *transport {
-	t := &transport{}
+func (d *anyDecoder) compileTransportSocket(ts *corev3.TransportSocket) *transportSocket {
+	t := &transportSocket{}
 	if ts == nil {
 		return t
 	}
@@ -50,46 +52,46 @@ func (d *decoder) transport(ts *corev3.TransportSocket) *transport {
 		case "envoy.transport_sockets.raw_buffer", "raw_buffer":
 			return t
 		}
-		t.refused = fmt.Errorf("transport_socket %q has no typed_config", ts.GetName())
+		t.configErr = fmt.Errorf("transport_socket %q has no typed_config", ts.GetName())
 		return t
 	}
-	e, err := d.any(ts.GetTypedConfig())
+	e, err := d.unpack(ts.GetTypedConfig())
 	if err != nil {
-		t.refused = fmt.Errorf("transport_socket.typed_config: %w", err)
+		t.configErr = fmt.Errorf("transport_socket.typed_config: %w", err)
 		return t
 	}
 	switch m := e.Message.(type) {
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
 		t.hops = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: contentKey(m), Context: m}}}
-		t.secrets = secretsOf(m.GetCommonTlsContext())
+		t.secrets = referencedSecrets(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
-		return d.internalUpstream(m)
+		return d.compileInternalUpstream(m)
 	case *proxyv3.ProxyProtocolUpstreamTransport:
-		inner := d.transport(m.GetTransportSocket())
+		inner := d.compileTransportSocket(m.GetTransportSocket())
 		v := compiled.ProxyV1
 		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
 			v = compiled.ProxyV2
 		}
-		inner.hops = append([]compiled.Hop{{Proxy: v}}, inner.hops...)
+		inner.hops = append([]compiled.Hop{{ProxyProtocol: v}}, inner.hops...)
 		return inner
 	default:
-		t.refused = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
+		t.configErr = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
 	}
 	return t
 }
 
 // downstreamTLS compiles the transport socket of a chain; nil, nil is plaintext.
-func (d *decoder) downstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []Secret, error) {
+func (d *anyDecoder) compileDownstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []SecretRef, error) {
 	if ts == nil {
 		return nil, nil, nil
 	}
-	e, err := d.any(ts.GetTypedConfig())
+	e, err := d.unpack(ts.GetTypedConfig())
 	if err != nil {
 		return nil, nil, fmt.Errorf("transport_socket.typed_config: %w", err)
 	}
 	if m, ok := e.Message.(*tlsv3.DownstreamTlsContext); ok {
-		return &compiled.ServerTLS{Key: contentKey(m), Context: m}, secretsOf(m.GetCommonTlsContext()), nil
+		return &compiled.ServerTLS{Key: contentKey(m), Context: m}, referencedSecrets(m.GetCommonTlsContext()), nil
 	}
 	if e.Type == typeRawBuffer {
 		return nil, nil, nil
@@ -97,16 +99,16 @@ func (d *decoder) downstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS
 	return nil, nil, fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
 }
 
-func (d *decoder) internalUpstream(m *internalv3.InternalUpstreamTransport) *transport {
-	t := d.transport(m.GetTransportSocket())
+func (d *anyDecoder) compileInternalUpstream(m *internalv3.InternalUpstreamTransport) *transportSocket {
+	t := d.compileTransportSocket(m.GetTransportSocket())
 	for _, p := range m.GetPassthroughMetadata() {
 		switch p.GetKind().GetKind().(type) {
 		case *metadatav3.MetadataKind_Host_:
-			t.hostMetadata = append(t.hostMetadata, p.GetName())
+			t.passthroughNamespaces = append(t.passthroughNamespaces, p.GetName())
 		case *metadatav3.MetadataKind_Cluster_:
 			// Only baggage reads cluster metadata across an internal connection; peers are known here without it.
 		default:
-			t.refused = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported", p.GetName())
+			t.configErr = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported", p.GetName())
 		}
 	}
 	return t
@@ -123,18 +125,18 @@ func contentKey(m proto.Message) string {
 }
 
 // Secret is a secret that a TLS context needs.
-type Secret struct {
+type SecretRef struct {
 	Name string
 	// ADS: istiod has it (kubernetes://, configmap://). Otherwise it is one of the workload's own (default, ROOTCA, file-*).
 	ADS bool
 }
 
 // secretsOf are the secrets that a TLS context asks for by name.
-func secretsOf(c *tlsv3.CommonTlsContext) (out []Secret) {
+func referencedSecrets(c *tlsv3.CommonTlsContext) (out []SecretRef) {
 	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(), c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
 	for _, s := range append(slices.Clip(c.GetTlsCertificateSdsSecretConfigs()), roots) {
 		if s != nil {
-			out = append(out, Secret{s.GetName(), s.GetSdsConfig().GetAds() != nil})
+			out = append(out, SecretRef{s.GetName(), s.GetSdsConfig().GetAds() != nil})
 		}
 	}
 	return out
@@ -142,25 +144,25 @@ func secretsOf(c *tlsv3.CommonTlsContext) (out []Secret) {
 
 // socketMatch is one of Cluster.transport_socket_matches.
 type socketMatch struct {
-	name  string
-	match map[string]string
-	*transport
+	name     string
+	criteria map[string]string
+	*transportSocket
 }
 
 // matchNamespace is where endpoints say which socket they want.
-const matchNamespace = "envoy.transport_socket_match"
+const socketMatchNamespace = "envoy.transport_socket_match"
 
 // transportFor picks the socket of an endpoint: the first whose criteria all hold, else the cluster's own.
-func (b *clusterBase) transportFor(ep *endpointv3.LbEndpoint) *transport {
-	have := ep.GetMetadata().GetFilterMetadata()[matchNamespace].GetFields()
+func (b *clusterBase) socketForEndpoint(ep *endpointv3.LbEndpoint) *transportSocket {
+	have := ep.GetMetadata().GetFilterMetadata()[socketMatchNamespace].GetFields()
 next:
-	for _, m := range b.matches {
-		for k, want := range m.match {
+	for _, m := range b.socketMatches {
+		for k, want := range m.criteria {
 			if have[k] == nil || have[k].GetStringValue() != want {
 				continue next
 			}
 		}
-		return m.transport
+		return m.transportSocket
 	}
-	return b.socket
+	return b.defaultSocket
 }

@@ -20,14 +20,14 @@ import (
 const httpOptionsKey = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 // defaultUpstreamIdle is Envoy's common_http_protocol_options.idle_timeout.
-const defaultUpstreamIdle = time.Hour
+const defaultUpstreamIdleTimeout = time.Hour
 
 // maxHeadKiB is the largest max_response_headers_kb that Envoy takes.
-const maxHeadKiB = 8192
+const maxResponseHeadersKiB = 8192
 
 // upstreamHTTP reads how the connections of a cluster speak HTTP: from HttpProtocolOptions, or the fields of Cluster that it replaced.
-func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
-	out.IdleTimeout = defaultUpstreamIdle
+func (d *anyDecoder) compileUpstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
+	out.IdleTimeout = defaultUpstreamIdleTimeout
 	for key := range c.GetTypedExtensionProtocolOptions() {
 		if key != httpOptionsKey {
 			return notes, fmt.Errorf("typed_extension_protocol_options: %q is not supported", key)
@@ -38,13 +38,13 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (not
 		//nolint:staticcheck // the deprecated fields are what Envoy falls back to
 		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(), c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
 		if h2 != nil {
-			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, http2(h2)
+			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(h2)
 		}
-		out.Heads.Case = d.headerCase(h1)
-		upstreamCommon(out, common)
+		out.Headers.Case = d.compileHeaderCase(h1)
+		applyCommonHTTPOptions(out, common)
 		out.MaxRequests = xdsvalue.Or(maxReq, out.MaxRequests)
 		if names := c.GetUpstreamHttpProtocolOptions(); names != nil {
-			upstreamNames(out, names)
+			applyAutoSNI(out, names)
 		} else if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
 			out.AutoSNI, out.AutoSANValidation = true, true
 		}
@@ -54,17 +54,17 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (not
 	if err != nil {
 		return notes, fmt.Errorf("typed_extension_protocol_options: %w", err)
 	}
-	upstreamCommon(out, o.GetCommonHttpProtocolOptions())
+	applyCommonHTTPOptions(out, o.GetCommonHttpProtocolOptions())
 	if m := o.GetOutlierDetection().GetErrorMatcher(); m != nil {
-		statuses := errorStatuses(m)
+		statuses := parseErrorStatuses(m)
 		if out.Outlier != nil {
-			out.Outlier.Errors = statuses
+			out.Outlier.ErrorStatuses = statuses
 		}
 		if statuses == nil {
 			notes = append(notes, "outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx responses as errors")
 		}
 	}
-	upstreamNames(out, o.GetUpstreamHttpProtocolOptions())
+	applyAutoSNI(out, o.GetUpstreamHttpProtocolOptions())
 	if c.GetUpstreamHttpProtocolOptions() != nil {
 		notes = append(notes, "upstream_http_protocol_options: ignored, as in Envoy, because typed_extension_protocol_options is set")
 	}
@@ -72,15 +72,15 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (not
 	case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_:
 		switch e := p.ExplicitHttpConfig.GetProtocolConfig().(type) {
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions:
-			out.Heads.Case = d.headerCase(e.HttpProtocolOptions)
+			out.Headers.Case = d.compileHeaderCase(e.HttpProtocolOptions)
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions:
-			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, http2(e.Http2ProtocolOptions)
+			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, compileHTTP2Settings(e.Http2ProtocolOptions)
 		default:
 			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
 	case *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig:
-		out.Protocol, out.HTTP2 = compiled.UseDownstream, http2(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
-		out.Heads.Case = d.headerCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
+		out.Protocol, out.HTTP2 = compiled.UseDownstream, compileHTTP2Settings(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
+		out.Headers.Case = d.compileHeaderCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
 		return notes, errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; auto_config is not supported")
 	}
@@ -89,7 +89,7 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (not
 
 // errorStatuses reads the form that istiod gives outlierDetectionHttpErrorCodes of a DestinationRule: one header matcher for :status, or any of
 // several. nil: it is another one.
-func errorStatuses(m *matcherv3.MatchPredicate) (out []int) {
+func parseErrorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 	rules := []*matcherv3.MatchPredicate{m}
 	if several := m.GetOrMatch(); several != nil {
 		rules = several.GetRules()
@@ -110,22 +110,22 @@ func errorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 
 // upstreamNames applies the options that derive the SNI and the expected
 // certificate name from each request.
-func upstreamNames(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
+func applyAutoSNI(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
 	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()
 	out.SNIHeader = strings.ToLower(o.GetOverrideAutoSniHeader())
 }
 
-func upstreamCommon(out *compiled.Cluster, o *corev3.HttpProtocolOptions) {
+func applyCommonHTTPOptions(out *compiled.Cluster, o *corev3.HttpProtocolOptions) {
 	out.IdleTimeout = xdsvalue.Duration(o.GetIdleTimeout(), out.IdleTimeout)
 	out.MaxConnectionDuration = o.GetMaxConnectionDuration().AsDuration()
 	out.MaxRequests = o.GetMaxRequestsPerConnection().GetValue()
 	out.MaxStreamDuration = o.GetMaxStreamDuration().AsDuration()
-	out.Heads.MaxBytes = int(min(o.GetMaxResponseHeadersKb().GetValue(), maxHeadKiB)) << 10
-	out.Heads.MaxFields = int(o.GetMaxHeadersCount().GetValue())
+	out.Headers.MaxBytes = int(min(o.GetMaxResponseHeadersKb().GetValue(), maxResponseHeadersKiB)) << 10
+	out.Headers.MaxCount = int(o.GetMaxHeadersCount().GetValue())
 }
 
-func http2(o *corev3.Http2ProtocolOptions) compiled.HTTP2 {
-	return compiled.HTTP2{
+func compileHTTP2Settings(o *corev3.Http2ProtocolOptions) compiled.HTTP2Settings {
+	return compiled.HTTP2Settings{
 		MaxConcurrentStreams:    o.GetMaxConcurrentStreams().GetValue(),
 		InitialStreamWindow:     o.GetInitialStreamWindowSize().GetValue(),
 		InitialConnectionWindow: o.GetInitialConnectionWindowSize().GetValue(),

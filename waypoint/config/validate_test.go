@@ -11,10 +11,10 @@ import (
 )
 
 func TestSamplesAreValid(t *testing.T) {
-	res := samples(t)
+	res := loadSamples(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
-		for name, r := range res.Of(typeURL, false) {
-			if problems := NewChecker().check(typeURL, name, r.Raw); len(problems) > 0 {
+		for name, r := range res.ByType(typeURL, false) {
+			if problems := NewChecker().checkRaw(typeURL, name, r.Raw); len(problems) > 0 {
 				t.Errorf("%s: %v", name, problems)
 			}
 		}
@@ -22,7 +22,7 @@ func TestSamplesAreValid(t *testing.T) {
 }
 
 // Each case is a resource and the problems that it has.
-func TestBadResources(t *testing.T) {
+func TestInvalidResourcesAreRejected(t *testing.T) {
 	const (
 		hcm = `"@type": type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager`
 		l   = `{"@type": type.googleapis.com/envoy.config.listener.v3.Listener, name: res, `
@@ -85,7 +85,7 @@ func TestBadResources(t *testing.T) {
 			t.Fatalf("%s: %v", tc.in, err)
 		}
 		var got []string
-		for _, p := range NewChecker().check(a.GetTypeUrl(), "res", a.GetValue()) {
+		for _, p := range NewChecker().checkRaw(a.GetTypeUrl(), "res", a.GetValue()) {
 			got = append(got, p.Error())
 		}
 		slices.Sort(got)
@@ -96,18 +96,18 @@ func TestBadResources(t *testing.T) {
 	}
 }
 
-func TestNamesMustAgree(t *testing.T) {
-	res := samples(t)
+func TestResourceNameMismatchIsRejected(t *testing.T) {
+	res := loadSamples(t)
 	for typeURL, name := range map[string]string{TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000} {
-		raw := res.Of(typeURL, false)[name].Raw
-		if got := textOf(NewChecker().check(typeURL, "other", raw)); !strings.Contains(got, `the name inside the resource, "`+name+`", differs`) {
+		raw := res.ByType(typeURL, false)[name].Raw
+		if got := formatErrors(NewChecker().checkRaw(typeURL, "other", raw)); !strings.Contains(got, `the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}
-	if len(NewChecker().check(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
+	if len(NewChecker().checkRaw(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
 		t.Error("a cluster is a valid listener")
 	}
-	if len(NewChecker().check(TypeCluster, "x", nil)) == 0 {
+	if len(NewChecker().checkRaw(TypeCluster, "x", nil)) == 0 {
 		t.Error("nothing is valid")
 	}
 }

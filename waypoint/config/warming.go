@@ -25,7 +25,7 @@ const (
 )
 
 // warming is the state of a warming chain.
-type warming struct {
+type warmingState struct {
 	since time.Time
 	// previous serves until the chain is warm. It is nil if the chain is new or
 	// its previous version failed closed.
@@ -36,22 +36,22 @@ type warming struct {
 // something. last is the previous version of the chain, or nil.
 func startWarming(ch, last *compiledChain) {
 	switch {
-	case len(ch.awaits) == 0:
+	case len(ch.pendingResources) == 0:
 	case last == nil:
-		ch.warming = &warming{since: time.Now()}
+		ch.warming = &warmingState{since: time.Now()}
 	case last.warming != nil:
 		// Further pushes do not extend the wait.
 		ch.warming = last.warming
-	case last.out.Refused == nil:
-		ch.warming = &warming{since: time.Now(), previous: last.out}
-	case !slices.Equal(ch.awaits, last.awaits):
-		ch.warming = &warming{since: time.Now()}
+	case last.result.ConfigErr == nil:
+		ch.warming = &warmingState{since: time.Now(), previous: last.result}
+	case !slices.Equal(ch.pendingResources, last.pendingResources):
+		ch.warming = &warmingState{since: time.Now()}
 	}
 }
 
 // warmingDeadline returns when the warming chain stops waiting.
 func (c *compiledChain) warmingDeadline() time.Time {
-	if slices.ContainsFunc(c.awaits, func(a compiled.Await) bool { return a.Slow }) {
+	if slices.ContainsFunc(c.pendingResources, func(a compiled.PendingResource) bool { return a.Slow }) {
 		return c.warming.since.Add(moduleTimeout)
 	}
 	return c.warming.since.Add(resourceTimeout)
@@ -59,8 +59,8 @@ func (c *compiledChain) warmingDeadline() time.Time {
 
 // updateWarming records the listener's warming chains in p, and ends the waits
 // that have timed out.
-func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Program) {
-	for _, ch := range ls.faulty {
+func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Config) {
+	for _, ch := range ls.faultyChains {
 		if ch.warming == nil {
 			continue
 		}
@@ -69,10 +69,10 @@ func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Program) {
 			ch.warming = nil
 			continue
 		}
-		if p.Warming == nil {
-			p.Warming = map[*compiled.Chain]*compiled.Chain{}
+		if p.WarmingChains == nil {
+			p.WarmingChains = map[*compiled.Chain]*compiled.Chain{}
 		}
-		p.Warming[ch.out] = ch.warming.previous
+		p.WarmingChains[ch.result] = ch.warming.previous
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
 			c.nextWarmingDeadline = deadline
 		}

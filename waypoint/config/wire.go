@@ -15,12 +15,12 @@ import (
 // WireField is a field of a serialised message.
 type WireField struct {
 	Number protowire.Number
-	Whole  []byte // with its tag
+	Raw    []byte // with its tag
 	Value  []byte // nil unless it is length-delimited
 }
 
 // WireFields calls f with each field of a serialised message, in the order in which they stand there, up to one that is not valid.
-func WireFields(raw []byte, f func(WireField)) error {
+func ForEachWireField(raw []byte, f func(WireField)) error {
 	for len(raw) > 0 {
 		number, kind, tag := protowire.ConsumeTag(raw)
 		if tag < 0 {
@@ -43,39 +43,39 @@ func WireFields(raw []byte, f func(WireField)) error {
 }
 
 // cutter has the two halves of the message that it has cut last, and uses their memory again for the next.
-type cutter struct{ own, rest []byte }
+type fieldSplitter struct{ selected, rest []byte }
 
 // cut cuts a serialised message in two: the fields of these numbers, and the others, each in their order.
-func (c *cutter) cut(raw []byte, numbers []protowire.Number) (own, rest []byte, err error) {
-	c.own, c.rest = c.own[:0], c.rest[:0]
-	err = WireFields(raw, func(f WireField) {
+func (c *fieldSplitter) split(raw []byte, numbers []protowire.Number) (selected, rest []byte, err error) {
+	c.selected, c.rest = c.selected[:0], c.rest[:0]
+	err = ForEachWireField(raw, func(f WireField) {
 		if slices.Contains(numbers, f.Number) {
-			c.own = append(c.own, f.Whole...)
+			c.selected = append(c.selected, f.Raw...)
 		} else {
-			c.rest = append(c.rest, f.Whole...)
+			c.rest = append(c.rest, f.Raw...)
 		}
 	})
-	return c.own, c.rest, err
+	return c.selected, c.rest, err
 }
 
 // eachField calls f with every field of that number, a length-delimited one: all of it, and its value. It returns the others, which are
 // a part of raw if they stand together.
-func eachField(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
-	err = WireFields(raw, func(field WireField) {
+func extractFields(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
+	err = ForEachWireField(raw, func(field WireField) {
 		switch {
 		case field.Number == number && field.Value != nil:
-			f(field.Whole, field.Value)
+			f(field.Raw, field.Value)
 		case rest == nil:
-			rest = field.Whole
+			rest = field.Raw
 		default: // a field of that number with another type is an unknown one, as it is to proto.Unmarshal
-			rest = append(rest, field.Whole...)
+			rest = append(rest, field.Raw...)
 		}
 	})
 	return rest, err
 }
 
 // numbersOf returns the numbers of fields, by name. It panics if there is no such field: names are constants.
-func numbersOf(m proto.Message, names ...protoreflect.Name) []protowire.Number {
+func fieldNumbers(m proto.Message, names ...protoreflect.Name) []protowire.Number {
 	var out []protowire.Number
 	for _, n := range names {
 		out = append(out, m.ProtoReflect().Descriptor().Fields().ByName(n).Number())

@@ -24,19 +24,19 @@ const (
 
 	// wrappedFilter precedes the type of a filter in the name table if the filter is
 	// inside an ExtensionWithMatcher.
-	wrappedFilter = "\x00wrapped "
+	wrappedFilterPrefix = "\x00wrapped "
 )
 
 // withMatcher compiles an ExtensionWithMatcher named name.
-func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTP) (filter.HTTP, error) {
+func (c *chainCompiler) compileWithMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTPManager) (filter.HTTP, error) {
 	packed := m.GetExtensionConfig().GetTypedConfig()
-	e, err := c.any(packed)
+	e, err := c.unpack(packed)
 	if err != nil {
 		return nil, fmt.Errorf("extension_config: %w", err)
 	}
 	f := &withmatcher.Filter{Named: filter.Named(name)}
 	if e.Type != typeComposite {
-		if f.Default.Filters, err = c.innerFilter(nil, name, packed, h); err != nil {
+		if f.Default.Filters, err = c.appendInnerFilter(nil, name, packed, h); err != nil {
 			return nil, fmt.Errorf("extension_config: %w", err)
 		}
 	}
@@ -48,7 +48,7 @@ func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatc
 		}
 	}
 	if tree != nil {
-		if f.Matcher, err = c.filterMatcher(name, e.Type, tree, h); err != nil {
+		if f.Matcher, err = c.compileFilterMatcher(name, e.Type, tree, h); err != nil {
 			return nil, err
 		}
 	}
@@ -56,32 +56,32 @@ func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatc
 }
 
 // nameTableEntry returns the entry of a filter in the name table.
-func (c *chainCompiler) nameTableEntry(e extension) string {
+func (c *chainCompiler) filterTypeEntry(e decodedAny) string {
 	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
 	if !ok {
 		return e.Type
 	}
-	inner, _ := c.any(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // withMatcher reports it.
-	return wrappedFilter + inner.Type
+	inner, _ := c.unpack(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // withMatcher reports it.
+	return wrappedFilterPrefix + inner.Type
 }
 
 // routeMatcher compiles the matcher with which a route replaces that of the
 // named filter.
-func (c *chainCompiler) routeMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
-	innerType, ok := strings.CutPrefix(c.named[name], wrappedFilter)
+func (c *chainCompiler) compileRouteMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+	innerType, ok := strings.CutPrefix(c.filterTypes[name], wrappedFilterPrefix)
 	if !ok {
 		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
-		return filter.Switch(true), nil
+		return filter.RouteToggle(true), nil
 	}
-	return c.filterMatcher(name, innerType, m.GetXdsMatcher(), c.out.out.HTTP)
+	return c.compileFilterMatcher(name, innerType, m.GetXdsMatcher(), c.chain.result.HTTP)
 }
 
 // filterMatcher compiles the matcher for a wrapped filter of the given type.
-func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTP) (*withmatcher.Matcher, error) {
+func (c *chainCompiler) compileFilterMatcher(name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTPManager) (*withmatcher.Matcher, error) {
 	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
-		e, err := c.any(config)
+		e, err := c.unpack(config)
 		if err != nil {
 			return nil, err
 		}
@@ -92,9 +92,9 @@ func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matche
 			if innerType != typeComposite {
 				return nil, errors.New("ExecuteFilterAction requires the composite filter")
 			}
-			return c.executeAction(name, action, h)
+			return c.compileExecuteAction(name, action, h)
 		}
-		return nil, typeError(e)
+		return nil, unsupportedTypeError(e)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("xds_matcher: %w", err)
@@ -103,8 +103,8 @@ func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matche
 }
 
 // executeAction compiles the filters that a composite filter delegates to.
-func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTP) (*withmatcher.Action, error) {
-	c.extra = append(c.extra, m) // The census does not look into matchers.
+func (c *chainCompiler) compileExecuteAction(name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTPManager) (*withmatcher.Action, error) {
+	c.extraMessages = append(c.extraMessages, m) // The census does not look into matchers.
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
 		configs = append(configs, m.GetTypedConfig())
@@ -116,7 +116,7 @@ func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterA
 	}
 	for _, config := range configs {
 		var err error
-		if action.Filters, err = c.innerFilter(action.Filters, name, config.GetTypedConfig(), h); err != nil {
+		if action.Filters, err = c.appendInnerFilter(action.Filters, name, config.GetTypedConfig(), h); err != nil {
 			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
 		}
 	}
@@ -125,8 +125,8 @@ func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterA
 
 // innerFilter compiles a filter inside an ExtensionWithMatcher and appends it to
 // list, unless it has no effect.
-func (c *chainCompiler) innerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTP) ([]filter.HTTP, error) {
-	e, f, err := c.httpFilter(name, packed, h)
+func (c *chainCompiler) appendInnerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTPManager) ([]filter.HTTP, error) {
+	e, f, err := c.compileHTTPFilter(name, packed, h)
 	switch e.Message.(type) {
 	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:
 		return nil, fmt.Errorf("%s is not supported inside ExtensionWithMatcher", e.Type)
@@ -134,6 +134,6 @@ func (c *chainCompiler) innerFilter(list []filter.HTTP, name string, packed *any
 	if err != nil || f == nil {
 		return list, err
 	}
-	c.noted(fmt.Sprintf("http_filters %q", name), f)
+	c.addFilterNotes(fmt.Sprintf("http_filters %q", name), f)
 	return append(list, f), nil
 }

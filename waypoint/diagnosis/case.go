@@ -26,10 +26,10 @@ type Case struct {
 	// Status is that of the proxy's own answer: a gRPC client got another one. 0: there was none.
 	Status int
 	// Said is what a filter, the client or the endpoint said; Err takes its place if it is set.
-	Said string
-	Err  error
+	Detail string
+	Err    error
 	// Limit and Setting are those of a timeout. Of a connection pool Setting is one of the constants below.
-	Limit   time.Duration
+	Timeout time.Duration
 	Setting string
 
 	// Request is the request's head, Routes where it was looked for and Route what was found. nil: unknown, or TCP.
@@ -47,15 +47,15 @@ type Case struct {
 	// RedirectLoop reports that the response is a redirect that never ends.
 	RedirectLoop bool
 	// Tunnel is where the client wanted to go, and Dispatch what looked for a service there.
-	Tunnel   netip.AddrPort
-	Dispatch *compiled.Dispatch
+	TunnelDst netip.AddrPort
+	Listener  *compiled.InternalListener
 }
 
 // Failure finds out the rest.
 func (c *Case) Failure() *failures.Failure {
 	r := c.Record
-	f := &failures.Failure{Cause: c.Cause, Session: r.Protocol == "", Limit: c.Limit, Setting: c.Setting, Status: c.Status, Said: failures.Clean(c.Said)}
-	if m, ok := errors.AsType[*message.Malformed](c.Err); ok {
+	f := &failures.Failure{Cause: c.Cause, Session: r.Protocol == "", Limit: c.Timeout, Setting: c.Setting, Status: c.Status, Said: failures.Clean(c.Detail)}
+	if m, ok := errors.AsType[*message.MalformedError](c.Err); ok {
 		f.Said = failures.Clean(m.Reason) // The sentence around it already calls the message invalid.
 	} else if c.Err != nil {
 		f.Said = failures.Clean(c.Err.Error())
@@ -64,37 +64,37 @@ func (c *Case) Failure() *failures.Failure {
 		f.After = took
 	}
 	if c.Route != nil {
-		f.Rule = ruleOf(c.Route)
-		f.Setting = settingOf(f.Rule, c.Setting)
+		f.Rule = routeSourceOf(c.Route)
+		f.Setting = timeoutFieldName(f.Rule, c.Setting)
 	}
 	f.Sent, f.Begun = r.Timing.UpstreamFirstTx != 0, r.Timing.UpstreamFirstRx != 0
 	if c.Cluster != nil {
-		f.Pool, _ = objectOf(c.Cluster.Config().Metadata)
+		f.Pool, _ = sourceObjectOf(c.Cluster.Config().Metadata)
 	}
-	c.destination(f)
-	c.endpoint(f)
+	c.fillService(f)
+	c.fillEndpoint(f)
 	switch c.Cause {
 	case failures.Unknown:
 		f.Said = failures.Clean(r.ResponseCodeDetails)
 	case failures.NoService:
-		c.service(f)
+		c.diagnoseNoService(f)
 	case failures.NoRoute:
-		c.nearest(f)
+		c.diagnoseNoRoute(f)
 	case failures.NoDestination:
 		// What istiod calls destinations that it does not know itself: UnknownService, and a cluster for backends without a weight.
-		if to := parseCluster(r.UpstreamCluster); to.host == "" {
+		if to := parseClusterName(r.UpstreamCluster); to.host == "" {
 			f.Service = failures.Service{}
 		} else if to.subset == "zero-weight" {
 			f.Cause, f.Service, f.Subset = failures.ConfiguredAnswer, failures.Service{}, ""
 		}
 	case failures.CircuitBreaker:
-		f.Most = c.most()
+		f.Most = c.breakerLimit()
 	case failures.NoEndpoints:
-		c.missing(f)
+		c.diagnoseNoEndpoints(f)
 	case failures.EndpointUnreachable:
-		c.connection(f)
+		c.diagnoseConnectFailure(f)
 	case failures.EndpointReset, failures.BadAnswer, failures.WrongProtocol:
-		c.protocol(f)
+		c.diagnoseProtocol(f)
 		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
 	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
 		if c.Setting != recheck.DrainSetting {
@@ -115,43 +115,43 @@ func (c *Case) Failure() *failures.Failure {
 }
 
 // service looks for the service at the address that the client wants to go to: it may have other ports.
-func (c *Case) service(f *failures.Failure) {
-	f.Service = failures.Service{Port: c.Tunnel.Port()}
-	if f.Said = c.Tunnel.String(); !c.Tunnel.IsValid() {
+func (c *Case) diagnoseNoService(f *failures.Failure) {
+	f.Service = failures.Service{Port: c.TunnelDst.Port()}
+	if f.Said = c.TunnelDst.String(); !c.TunnelDst.IsValid() {
 		f.Said = ""
 	}
-	if c.Dispatch == nil || c.Dispatch.Ranges == nil || !c.Tunnel.IsValid() {
+	if c.Listener == nil || c.Listener.Addresses == nil || !c.TunnelDst.IsValid() {
 		return
 	}
-	at := c.Dispatch.Ranges.Lookup(c.Tunnel.Addr().Unmap())
+	at := c.Listener.Addresses.Lookup(c.TunnelDst.Addr().Unmap())
 	if at == nil {
 		return
 	}
 	for _, port := range slices.Sorted(maps.Keys(at.Ports)) {
 		f.Has = append(f.Has, strconv.Itoa(int(port)))
 		if chain := at.Ports[port].ForProtocol(compiled.HTTP11); chain != nil && f.Service.Host == "" {
-			f.Service.Host = parseCluster(chain.Name).host
-			nameService(&f.Service)
+			f.Service.Host = parseClusterName(chain.Name).host
+			fillServiceKindAndName(&f.Service)
 		}
 	}
 }
 
 // destination names the service: the one that the request was sent to, or that refused it.
-func (c *Case) destination(f *failures.Failure) {
-	name, asked := parseCluster(c.Record.UpstreamCluster), parseCluster(c.Record.FilterChain)
-	ofAsked := c.Cause.OfAskedService() && asked.host != ""
-	if name.host == "" || ofAsked {
-		name = asked
+func (c *Case) fillService(f *failures.Failure) {
+	name, requested := parseClusterName(c.Record.UpstreamCluster), parseClusterName(c.Record.FilterChain)
+	useRequested := c.Cause.OfAskedService() && requested.host != ""
+	if name.host == "" || useRequested {
+		name = requested
 	}
 	f.Subset, f.Service.Host, f.Service.Port = name.subset, name.host, cmp.Or(name.port, c.Record.DownstreamLocal.Port())
-	if s := c.Record.Service; s != nil && (!ofAsked || s.Host == name.host) {
+	if s := c.Record.Service; s != nil && (!useRequested || s.Host == name.host) {
 		f.Service.Host, f.Service.Name, f.Service.Namespace = s.Host, s.Name, s.Namespace
 	}
-	nameService(&f.Service)
+	fillServiceKindAndName(&f.Service)
 }
 
 // nameService makes of a host name what it is called in manifests.
-func nameService(s *failures.Service) {
+func fillServiceKindAndName(s *failures.Service) {
 	if rest, domain, ok := strings.Cut(s.Host, ".svc."); ok && domain != "" {
 		s.Kind = "Service"
 		if s.Name == "" {
@@ -168,7 +168,7 @@ type clusterName struct {
 	port         uint16
 }
 
-func parseCluster(name string) (n clusterName) {
+func parseClusterName(name string) (n clusterName) {
 	parts := strings.Split(name, "|")
 	if len(parts) != 4 {
 		return n
@@ -185,7 +185,7 @@ func parseCluster(name string) (n clusterName) {
 }
 
 // endpoint names the pod of the last attempt.
-func (c *Case) endpoint(f *failures.Failure) {
+func (c *Case) fillEndpoint(f *failures.Failure) {
 	r := c.Record
 	if r.UpstreamHost == "" || strings.HasPrefix(r.UpstreamHost, "envoy://") && !r.UpstreamAddress.IsValid() {
 		return
@@ -206,11 +206,11 @@ const (
 )
 
 // most is the limit of the cluster that was reached.
-func (c *Case) most() uint32 {
+func (c *Case) breakerLimit() uint32 {
 	if c.Cluster == nil {
 		return 0
 	}
-	limits := &c.Cluster.Config().Limits
+	limits := &c.Cluster.Config().CircuitBreakers
 	switch c.Setting {
 	case MaxRequests:
 		return limits.MaxRequests
@@ -223,7 +223,7 @@ func (c *Case) most() uint32 {
 }
 
 // missing tells apart why there is no endpoint to send to.
-func (c *Case) missing(f *failures.Failure) {
+func (c *Case) diagnoseNoEndpoints(f *failures.Failure) {
 	if c.Cluster == nil {
 		return
 	}

@@ -12,39 +12,39 @@ import (
 )
 
 // connection tells apart why there is no connection to the endpoint.
-func (c *Case) connection(f *failures.Failure) {
-	at, ok := errors.AsType[*cluster.ConnectError](c.Err)
+func (c *Case) diagnoseConnectFailure(f *failures.Failure) {
+	connectErr, ok := errors.AsType[*cluster.ConnectError](c.Err)
 	if !ok {
 		return
 	}
-	f.Said = failures.Clean(at.Err.Error())
-	if at.Timeout {
+	f.Said = failures.Clean(connectErr.Err.Error())
+	if connectErr.Timeout {
 		if f.Said = ""; c.Cluster != nil {
 			f.Limit = c.Cluster.ConnectTimeout()
 		}
 	}
-	throughTunnel, withTLS := c.way()
-	switch answer, answered := errors.AsType[*hbone.StatusError](c.Err); {
-	case answered: // by the ztunnel in front of the endpoint
-		switch answer.Status {
+	throughTunnel, withTLS := c.endpointTransport()
+	switch statusErr, hasStatus := errors.AsType[*hbone.StatusError](c.Err); {
+	case hasStatus: // by the ztunnel in front of the endpoint
+		switch statusErr.Status {
 		case http.StatusServiceUnavailable:
-			c.closed(f)
+			c.diagnoseClosedPort(f)
 		case http.StatusUnauthorized, http.StatusForbidden:
 			f.Cause = failures.EndpointDenied
 		}
 	case errors.Is(c.Err, syscall.ECONNREFUSED) && !throughTunnel:
-		c.closed(f)
-	case at.Hop == "TLS" && withTLS:
+		c.diagnoseClosedPort(f)
+	case connectErr.Hop == "TLS" && withTLS:
 		f.Cause = tlsCause(c.Err)
-		if refused, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
-			f.Said = failures.Clean(refused.Err.Error())
+		if verifyErr, ok := errors.AsType[*identity.VerifyError](c.Err); ok {
+			f.Said = failures.Clean(verifyErr.Err.Error())
 		}
 	}
 }
 
 // way tells whether the endpoint is reached through its ztunnel, and whether it speaks TLS itself: if not, a failure of TLS was
 // that of the ztunnel.
-func (c *Case) way() (throughTunnel, withTLS bool) {
+func (c *Case) endpointTransport() (throughTunnel, withTLS bool) {
 	if c.Host == nil {
 		return false, false
 	}
@@ -60,30 +60,30 @@ func tlsCause(err error) failures.Cause {
 	switch v, ok := errors.AsType[*identity.VerifyError](err); {
 	case !ok:
 		return failures.TLSHandshake
-	case v.Stage == identity.NamesStage:
+	case v.Stage == identity.StageSANMatch:
 		return failures.TLSName
 	}
 	return failures.TLSCertificate
 }
 
 // mostHosts bounds the look at other endpoints.
-const mostHosts = 100
+const maxHostsInspected = 100
 
 // closed tells a targetPort on which nothing has ever listened from an application that has ended.
-func (c *Case) closed(f *failures.Failure) {
+func (c *Case) diagnoseClosedPort(f *failures.Failure) {
 	f.Cause = failures.PortClosed
 	if c.Host == nil || c.Cluster == nil {
 		return
 	}
-	if f.Seen = c.Host.Connected(); !f.Seen.IsZero() {
+	if f.Seen = c.Host.LastConnected(); !f.Seen.IsZero() {
 		f.Cause = failures.EndpointDown
 		return
 	}
 	for i, h := range c.Cluster.Hosts() {
-		if i == mostHosts {
+		if i == maxHostsInspected {
 			return
 		}
-		if !h.Connected().IsZero() {
+		if !h.LastConnected().IsZero() {
 			f.Cause = failures.EndpointDown
 			return
 		}

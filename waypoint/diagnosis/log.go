@@ -25,8 +25,8 @@ type Log struct {
 }
 
 // Count is how often something has failed in one way since the start.
-type Count struct {
-	Line
+type FailureCount struct {
+	LogEntry
 	// ID tells apart what has the same cause and route, and another reason. It is the same for as long as the process runs.
 	ID    string    `json:"id"`
 	Count uint64    `json:"count"`
@@ -40,23 +40,23 @@ func NewLog(events *eventlog.Log) *Log { return &Log{events: events} }
 func (l *Log) Diagnose(c *Case) {
 	c.Record.Failure = c.Failure()
 	if l != nil {
-		l.Tell(c.Record, c.Record.Failure)
+		l.RecordFailure(c.Record, c.Record.Failure)
 	}
 }
 
 // Tell counts a failure. r is not kept.
-func (l *Log) Tell(r *telemetry.Record, f *failures.Failure) {
+func (l *Log) RecordFailure(r *telemetry.Record, f *failures.Failure) {
 	l.counts[f.Cause].Add(1)
-	reason := eventlog.Reason(f.Said) + uint64(max(f.Status, 0)) //nolint:gosec // not negative
+	reason := eventlog.HashReason(f.Said) + uint64(max(f.Status, 0)) //nolint:gosec // not negative
 	if f.Phase != "" {
-		reason += eventlog.Reason(string(f.Phase))
+		reason += eventlog.HashReason(string(f.Phase))
 	}
 	if f.ReusedConnection {
 		reason++
 	}
-	k := eventlog.Kind{What: f.Cause.String(), Where: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain, Route: r.RouteName, Reason: reason}
+	k := eventlog.Kind{Cause: f.Cause.String(), Location: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain, Route: r.RouteName, ReasonHash: reason}
 	if example := l.events.Count(k); example != nil {
-		example.Show(newLine(r, f))
+		example.SetExample(newLogEntry(r, f))
 	}
 }
 
@@ -72,21 +72,21 @@ func (l *Log) Counts() (counts [failures.NumCauses]uint64) {
 }
 
 // All returns the kinds of failures that have come, the latest first, at most 500 and a few.
-func (l *Log) All() []Count {
-	all := []Count{}
+func (l *Log) All() []FailureCount {
+	all := []FailureCount{}
 	for _, seen := range l.events.All() {
-		if line, ok := seen.Event.(*Line); ok {
-			all = append(all, Count{Line: *line, ID: strconv.FormatUint(seen.Kind.Reason, 36), Count: seen.Count, Last: seen.Last})
+		if line, ok := seen.Event.(*LogEntry); ok {
+			all = append(all, FailureCount{LogEntry: *line, ID: strconv.FormatUint(seen.Kind.ReasonHash, 36), Count: seen.Count, Last: seen.Last})
 		}
 	}
 	return all
 }
 
 // Line is what is told of one failure, with strings of its own. What clients chose is cut and has no control characters.
-type Line struct {
+type LogEntry struct {
 	Cause   failures.Cause `json:"cause"`
 	Reason  string         `json:"reason"`
-	LookAt  string         `json:"look_at"`
+	Hint    string         `json:"look_at"`
 	Request string         `json:"request,omitempty"` // method and path; "" of a TCP session
 	Host    string         `json:"host,omitempty"`
 	Source  string         `json:"source,omitempty"`
@@ -104,13 +104,13 @@ type Line struct {
 	RequestID string `json:"request_id,omitempty"`
 }
 
-func newLine(r *telemetry.Record, f *failures.Failure) *Line {
-	l := &Line{
-		Cause: f.Cause, Reason: f.Reason(), LookAt: f.LookAt(), Host: failures.Clean(r.Authority), Source: failures.Clean(r.PeerPrincipal),
+func newLogEntry(r *telemetry.Record, f *failures.Failure) *LogEntry {
+	l := &LogEntry{
+		Cause: f.Cause, Reason: f.Reason(), Hint: f.LookAt(), Host: failures.Clean(r.Authority), Source: failures.Clean(r.PeerPrincipal),
 		Status: r.ResponseCode, Flags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName, Cluster: r.UpstreamCluster,
 		RequestID: failures.Clean(r.RequestID),
 	}
-	if called := parseCluster(r.FilterChain).host; called != "" && called != l.Service {
+	if called := parseClusterName(r.FilterChain).host; called != "" && called != l.Service {
 		l.Service, l.Backend = called, l.Service
 	}
 	if f.Cause == failures.NoService {
@@ -133,7 +133,7 @@ func newLine(r *telemetry.Record, f *failures.Failure) *Line {
 }
 
 // Line implements [eventlog.Event].
-func (l *Line) Line() (level slog.Level, message string, attrs []slog.Attr) {
+func (l *LogEntry) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	message = "request failed"
 	if l.Request == "" {
 		message = "connection failed"
@@ -152,7 +152,7 @@ func (l *Line) Line() (level slog.Level, message string, attrs []slog.Attr) {
 	}
 	add("cause", l.Cause.String())
 	add("reason", l.Reason)
-	add("look_at", l.LookAt)
+	add("look_at", l.Hint)
 	add("flags", l.Flags)
 	add("service", l.Service)
 	add("backend", l.Backend)

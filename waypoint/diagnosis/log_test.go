@@ -12,11 +12,11 @@ import (
 )
 
 // written returns what the log says of failures.
-func written(t *testing.T, tell func(l *Log)) string {
+func captureLog(t *testing.T, record func(l *Log)) string {
 	t.Helper()
 	var b strings.Builder
 	l := NewLog(eventlog.New(slog.New(slog.NewTextHandler(&b, nil))))
-	tell(l)
+	record(l)
 	ended, stop := context.WithCancel(t.Context())
 	stop()
 	if err := l.Run(ended); err != nil {
@@ -26,11 +26,11 @@ func written(t *testing.T, tell func(l *Log)) string {
 }
 
 // Two reasons on one route are two lines, and two rows of /top.
-func TestReasonsAreToldApart(t *testing.T) {
-	var all []Count
-	lines := written(t, func(l *Log) {
-		for _, why := range []string{"Jwt is expired since 2020-09-13", "Jwt issuer is not configured", "Jwt is expired since 2021-01-01"} {
-			l.Tell(&telemetry.Record{Method: "GET", Path: "/", UpstreamCluster: "a", ResponseCode: 401}, &failures.Failure{Cause: failures.TokenRefused, Said: why})
+func TestDifferentReasonsAreLoggedSeparately(t *testing.T) {
+	var all []FailureCount
+	lines := captureLog(t, func(l *Log) {
+		for _, reason := range []string{"Jwt is expired since 2020-09-13", "Jwt issuer is not configured", "Jwt is expired since 2021-01-01"} {
+			l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/", UpstreamCluster: "a", ResponseCode: 401}, &failures.Failure{Cause: failures.TokenRefused, Said: reason})
 		}
 		all = l.All()
 	})
@@ -40,9 +40,9 @@ func TestReasonsAreToldApart(t *testing.T) {
 }
 
 // What a client chose stays in its line, and stays short. Line breaks of an error stay readable.
-func TestTextOfClientsStaysText(t *testing.T) {
-	line := written(t, func(l *Log) {
-		l.Tell(&telemetry.Record{Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret", Authority: strings.Repeat("x", 10_000), RequestID: "\r\n"},
+func TestClientInputIsSanitized(t *testing.T) {
+	line := captureLog(t, func(l *Log) {
+		l.RecordFailure(&telemetry.Record{Method: "GET", Path: "/a\nmsg=\"request denied\"\x1b[2J\u202e?token=secret", Authority: strings.Repeat("x", 10_000), RequestID: "\r\n"},
 			&failures.Failure{Cause: failures.TokenRefused, Said: failures.Clean("no valid key:\nkeys[0]\r\n\tkeys[1] \x00" + strings.Repeat("é", 1000))})
 	})
 	line = strings.TrimSuffix(line, "\n")

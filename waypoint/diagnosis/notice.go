@@ -18,11 +18,11 @@ func IsAmbiguousStatus(status int) bool {
 
 // A notice is the log event for a response that came from the application. It is
 // not a failure, so it is not counted in waypoint_failures_total.
-type notice struct{ line *Line }
+type notice struct{ line *LogEntry }
 
 // Line implements [eventlog.Event].
-func (n notice) Line() (slog.Level, string, []slog.Attr) {
-	_, _, attrs := n.line.Line()
+func (n notice) LogLine() (slog.Level, string, []slog.Attr) {
+	_, _, attrs := n.line.LogLine()
 	out := attrs[:0]
 	for _, a := range attrs {
 		if a.Key != "cause" {
@@ -40,22 +40,22 @@ func (l *Log) NoteApplicationResponse(c *Case) {
 	}
 	r := c.Record
 	kind := eventlog.Kind{
-		What: "application " + strconv.Itoa(r.ResponseCode), Where: cmp.Or(r.UpstreamCluster, r.FilterChain),
+		Cause: "application " + strconv.Itoa(r.ResponseCode), Location: cmp.Or(r.UpstreamCluster, r.FilterChain),
 		Chain: r.FilterChain, Route: r.RouteName,
 	}
 	if example := l.events.Count(kind); example != nil {
 		c.Cause = failures.EndpointError
-		example.Show(notice{newLine(r, c.Failure())})
+		example.SetExample(notice{newLogEntry(r, c.Failure())})
 	}
 }
 
 // ApplicationResponses returns the counts of [Log.NoteApplicationResponse] by
 // status and route, the latest first.
-func (l *Log) ApplicationResponses() []Count {
-	all := []Count{}
+func (l *Log) ApplicationResponses() []FailureCount {
+	all := []FailureCount{}
 	for _, seen := range l.events.All() {
 		if n, ok := seen.Event.(notice); ok {
-			all = append(all, Count{Line: *n.line, ID: strconv.Itoa(n.line.Status), Count: seen.Count, Last: seen.Last})
+			all = append(all, FailureCount{LogEntry: *n.line, ID: strconv.Itoa(n.line.Status), Count: seen.Count, Last: seen.Last})
 		}
 	}
 	return all

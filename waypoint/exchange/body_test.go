@@ -15,66 +15,66 @@ import (
 )
 
 // arrived is a client's stream of which all of the body has come.
-type arrived struct {
-	idleStream
+type completeBodyStream struct {
+	stubStream
 	body *strings.Reader
 }
 
-func (s arrived) Read(p []byte) (int, error)       { return s.body.Read(p) }
-func (s arrived) Buffered() (n int, complete bool) { return s.body.Len(), true }
+func (s completeBodyStream) Read(p []byte) (int, error)       { return s.body.Read(p) }
+func (s completeBodyStream) Buffered() (n int, complete bool) { return s.body.Len(), true }
 
 // noting is an endpoint's stream that notes the bytes of the body, and the other calls in brackets.
-type noting struct {
-	idleStream
+type recordingStream struct {
+	stubStream
 	strings.Builder
-	fails error // is what Write returns
+	writeErr error // is what Write returns
 }
 
-func (s *noting) Write(p []byte) (int, error) {
-	if s.fails != nil {
-		return 0, s.fails
+func (s *recordingStream) Write(p []byte) (int, error) {
+	if s.writeErr != nil {
+		return 0, s.writeErr
 	}
 	return s.Builder.Write(p)
 }
-func (s *noting) WriteHead(*message.Head, bool) error { s.WriteString("(head)"); return nil }
-func (s *noting) Flush() error                        { s.WriteString("(flush)"); return nil }
-func (s *noting) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
-func (s *noting) Reset(message.ResetCode)             { s.WriteString("(reset)") }
+func (s *recordingStream) WriteHead(*message.Head, bool) error { s.WriteString("(head)"); return nil }
+func (s *recordingStream) Flush() error                        { s.WriteString("(flush)"); return nil }
+func (s *recordingStream) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
+func (s *recordingStream) Reset(message.ResetCode)             { s.WriteString("(reset)") }
 
 // withBody is a request whose body has come, and has not been read.
-func withBody(body string) *exchange {
+func newExchangeWithBody(body string) *exchange {
 	e := newExchange()
-	e.env, e.down = &Env{Budget: h2.NewBudget(1 << 20), Logger: quiet}, arrived{body: strings.NewReader(body)}
+	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 20), Logger: discardLogger}, completeBodyStream{body: strings.NewReader(body)}
 	return e
 }
 
 // sent returns what an endpoint gets of the body, and whether that took a goroutine.
-func sent(t *testing.T, e *exchange) (got string, pumped bool) {
+func sendBody(t *testing.T, e *exchange) (got string, pumped bool) {
 	t.Helper()
-	up := &noting{}
+	up := &recordingStream{}
 	if err := e.body.send(up); err != nil {
 		t.Fatal(err)
 	}
-	if e.body.pumped {
-		<-e.body.done
+	if e.body.pumpStarted {
+		<-e.body.pumpDone
 	}
-	return runs(up.String()), e.body.pumped
+	return compressRuns(up.String()), e.body.pumpStarted
 }
 
 // A body that is there, and can be kept for another attempt, goes with the head. A longer one follows it, once, and is not held afterwards.
-func TestBodiesThatAreThere(t *testing.T) {
+func TestCompleteBodyUsesPumpOnlyIfLarge(t *testing.T) {
 	for _, readAhead := range []bool{false, true} {
 		for size, want := range map[int]string{0: "(end)", 1: "x(end)", replayLimit: "x*65536(end)", replayLimit + 1: "(flush)x*65537"} {
-			e := withBody(strings.Repeat("x", size))
+			e := newExchangeWithBody(strings.Repeat("x", size))
 			if readAhead {
 				if _, all, err := e.ReadBody(1 << 20); !all || err != nil {
 					t.Fatal(all, err)
 				}
 			}
-			got, pumped := sent(t, e)
+			got, pumped := sendBody(t, e)
 			long := size > replayLimit
-			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long || e.body.replayable() == long {
-				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got, pumped, e.body.replayable())
+			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long || e.body.canReplay() == long {
+				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got, pumped, e.body.canReplay())
 			}
 			if n := e.env.Budget.Held(); long && n != 0 {
 				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)
@@ -84,37 +84,37 @@ func TestBodiesThatAreThere(t *testing.T) {
 }
 
 // What a filter has read of a long body goes first, however little it is.
-func TestFirstByteReadAhead(t *testing.T) {
-	e := withBody("a" + strings.Repeat("x", replayLimit+1))
+func TestReadAheadBytesAreSentFirst(t *testing.T) {
+	e := newExchangeWithBody("a" + strings.Repeat("x", replayLimit+1))
 	if _, all, err := e.ReadBody(1); all || err != nil {
 		t.Fatal(all, err)
 	}
-	if got, _ := sent(t, e); !strings.HasPrefix(got, "(flush)ax*65537") {
+	if got, _ := sendBody(t, e); !strings.HasPrefix(got, "(flush)ax*65537") {
 		t.Errorf("the endpoint gets %s", got)
 	}
 }
 
 // A body that could not be written has no end.
-func TestBodyThatCannotBeWritten(t *testing.T) {
-	up := &noting{fails: io.ErrClosedPipe}
-	if err := withBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
+func TestBodyWriteErrorOmitsEnd(t *testing.T) {
+	up := &recordingStream{writeErr: io.ErrClosedPipe}
+	if err := newExchangeWithBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
 		t.Errorf("error %v after %q", err, up.String())
 	}
 }
 
 // A body that a filter fails on is not sent, and the endpoint is told.
-func TestBodyThatAFilterFailsOn(t *testing.T) {
-	e := withBody("bad")
-	e.PassBody(failer{})
-	if got, _ := sent(t, e); got != "(flush)(reset)" || e.body.broken.Load() == nil {
-		t.Errorf("the endpoint gets %s, the client %v", got, e.body.broken.Load())
+func TestBodyFilterErrorResetsUpstream(t *testing.T) {
+	e := newExchangeWithBody("bad")
+	e.AddBodyFilter(requestBodyFailer{})
+	if got, _ := sendBody(t, e); got != "(flush)(reset)" || e.body.errorReply.Load() == nil {
+		t.Errorf("the endpoint gets %s, the client %v", got, e.body.errorReply.Load())
 	}
 }
 
-func TestWhichBodiesCanBeSentAgain(t *testing.T) {
-	over, atWork := make(chan struct{}), make(chan struct{})
-	close(over)
-	for what, c := range map[string]struct {
+func TestRequestBodyCanReplay(t *testing.T) {
+	finished, running := make(chan struct{}), make(chan struct{})
+	close(finished)
+	for name, c := range map[string]struct {
 		pump                    chan struct{} // nil: there was none
 		none, complete, tooLong bool
 		want                    bool
@@ -122,15 +122,15 @@ func TestWhichBodiesCanBeSentAgain(t *testing.T) {
 		"none":                {none: true, want: true},
 		"not touched":         {want: true},
 		"there at once":       {complete: true, want: true},
-		"kept by the pump":    {pump: over, complete: true, want: true},
-		"still coming":        {pump: atWork},
-		"still being written": {pump: atWork, complete: true},
-		"broken off":          {pump: over},
-		"too long to be kept": {pump: over, complete: true, tooLong: true},
+		"kept by the pump":    {pump: finished, complete: true, want: true},
+		"still coming":        {pump: running},
+		"still being written": {pump: running, complete: true},
+		"broken off":          {pump: finished},
+		"too long to be kept": {pump: finished, complete: true, tooLong: true},
 	} {
-		b := &requestBody{none: c.none, tooLong: c.tooLong, pumped: c.pump != nil, done: c.pump}
-		if b.complete = c.complete; b.replayable() != c.want {
-			t.Errorf("%s: %t", what, !c.want)
+		b := &requestBody{none: c.none, discarded: c.tooLong, pumpStarted: c.pump != nil, pumpDone: c.pump}
+		if b.complete = c.complete; b.canReplay() != c.want {
+			t.Errorf("%s: %t", name, !c.want)
 		}
 	}
 }
@@ -148,18 +148,18 @@ func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
 		{size: 3 << 20, bufferLimit: 4 << 20, budget: 64 << 20, want: true},
 		{size: 1 << 20, budget: 2 << 20},
 	} {
-		e := withBody(strings.Repeat("x", c.size))
+		e := newExchangeWithBody(strings.Repeat("x", c.size))
 		e.env.Budget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
-		e.retry.begin(&route.Retry{On: route.Retry5xx, Max: 1}, &e.req.Fields)
-		first, _ := sent(t, e)
-		if got := e.body.replayable(); got != c.want {
+		e.retry.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 1}, &e.req.Fields)
+		first, _ := sendBody(t, e)
+		if got := e.body.canReplay(); got != c.want {
 			t.Errorf("%+v: replayable = %t", c, got)
 		} else if got {
-			if second, _ := sent(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
+			if second, _ := sendBody(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
 				t.Errorf("%+v: the retry sent %s after %s", c, second, first)
 			}
 		}
-		if e.body.endRetries(); e.env.Budget.Held() != 0 {
+		if e.body.releaseRetryBuffer(); e.env.Budget.Held() != 0 {
 			t.Errorf("%+v: %d bytes are still held", c, e.env.Budget.Held())
 		}
 	}

@@ -16,9 +16,9 @@ func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
 	fields := &e.req.Fields
 	for i := range e.http.AddressDetectors {
 		d := &e.http.AddressDetectors[i]
-		client, ok := detect(d, fields, e.x.Conn.Remote.Addr().Unmap())
+		client, ok := runDetector(d, fields, e.x.Conn.Remote.Addr().Unmap())
 		if d.AppendPeer {
-			e.appendPeer()
+			e.appendPeerToXFF()
 		}
 		if ok {
 			return client, 0
@@ -31,13 +31,13 @@ func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
 }
 
 // detect returns the client's address according to d, or false if there is none.
-func detect(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
+func runDetector(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
 	switch {
 	case d.Header != "":
 		value, _ := fields.Get(d.Header)
-		return parseClient(value)
+		return parseClientIP(value)
 	case len(d.TrustedRanges) == 0:
-		return forwardedFor(fields, d.TrustedHops)
+		return addressFromXFF(fields, d.TrustedHops)
 	}
 	trusted := func(a netip.Addr) bool {
 		return slices.ContainsFunc(d.TrustedRanges, func(p netip.Prefix) bool { return p.Contains(a) })
@@ -48,7 +48,7 @@ func detect(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr)
 	list, _ := fields.Joined("x-forwarded-for")
 	for {
 		comma := strings.LastIndexByte(list, ',')
-		client, ok := parseClient(list[comma+1:])
+		client, ok := parseClientIP(list[comma+1:])
 		if !ok || comma < 0 || !trusted(client) {
 			return client, ok
 		}
@@ -57,13 +57,13 @@ func detect(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr)
 }
 
 // parseClient parses an IP address without a port, brackets or a zone.
-func parseClient(s string) (netip.Addr, bool) {
+func parseClientIP(s string) (netip.Addr, bool) {
 	a, err := netip.ParseAddr(strings.Trim(s, " \t"))
 	return a, err == nil && a.Zone() == ""
 }
 
 // appendPeer adds the address of the connection's peer to X-Forwarded-For.
-func (e *exchange) appendPeer() {
+func (e *exchange) appendPeerToXFF() {
 	peer := e.x.Conn.Remote.Addr().Unmap()
 	if !peer.IsValid() {
 		return

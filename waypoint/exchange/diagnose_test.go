@@ -9,7 +9,7 @@ import (
 )
 
 // An answer of our own is a failure by its status, or by that for gRPC, whoever gives it.
-func TestOwnAnswersThatAreFailures(t *testing.T) {
+func TestLocalReplyFailureDependsOnStatus(t *testing.T) {
 	for _, c := range []struct {
 		reply  filter.Reply
 		failed bool
@@ -18,13 +18,13 @@ func TestOwnAnswersThatAreFailures(t *testing.T) {
 		{filter.Reply{Status: 404}, true},
 		{filter.Reply{Status: 200, Cause: failures.ConfiguredAnswer}, false},
 		{filter.Reply{Status: 301}, false},
-		{filter.Reply{Status: 200, GRPC: telemetry.GRPC(14), Cause: failures.FaultInjected}, true},
-		{filter.Reply{Status: 200, GRPC: telemetry.GRPC(0)}, false},
+		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(14), Cause: failures.FaultInjected}, true},
+		{filter.Reply{Status: 200, GRPCStatus: telemetry.GRPC(0)}, false},
 	} {
-		e := &exchange{ended: true}
-		e.noteTrouble(&c.reply)
-		if e.failed() != c.failed {
-			t.Errorf("%+v: failed is %v", c.reply, e.failed())
+		e := &exchange{responseComplete: true}
+		e.recordReplyFailure(&c.reply)
+		if e.hasFailed() != c.failed {
+			t.Errorf("%+v: failed is %v", c.reply, e.hasFailed())
 		}
 	}
 }

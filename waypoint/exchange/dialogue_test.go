@@ -52,10 +52,10 @@ import (
 // The indented lines are what comes of a step, and are written by -update: what each party gets, and what a log has. Endpoints have the number of their
 // connection. "shows record" adds all of the record, "shows watchers" who else is told;
 // "shows no-endpoint" leaves out what a reset may overtake. The last line has the counters.
-func TestDialogues(t *testing.T) { playAll(t, "testdata/dialogues/*.txt", playDialogue) }
+func TestDialogues(t *testing.T) { runScriptFiles(t, "testdata/dialogues/*.txt", runDialogue) }
 
-func playDialogue(t *testing.T, section string) string {
-	d := &dialogue{world: newWorld(t), began: time.Now(), over: make(chan struct{}), latest: map[string]*party{}, opened: map[string]int{}}
+func runDialogue(t *testing.T, section string) string {
+	d := &dialogue{testEnv: newTestEnv(t), startTime: time.Now(), done: make(chan struct{}), latestPeer: map[string]*testPeer{}, connCounts: map[string]int{}}
 	var out strings.Builder
 	for line := range strings.Lines(section) {
 		word, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
@@ -67,14 +67,14 @@ func playDialogue(t *testing.T, section string) string {
 			continue
 		}
 		if d.env == nil {
-			d.open()
+			d.startProxy()
 		}
-		before := since(d.began)
-		d.step(word, rest)
+		before := truncatedElapsed(d.startTime)
+		d.runStep(word, rest)
 		synctest.Wait()
-		out.WriteString(d.tell(before))
+		out.WriteString(d.formatEvents(before))
 	}
-	out.WriteString("  counted" + counted("", &d.env.Stats) + d.countedOf("c", "") + d.countedOf("m", "copy.") + d.watched() + "\n")
+	out.WriteString("  counted" + formatCounters("", &d.env.Stats) + d.formatClusterCounters("c", "") + d.formatClusterCounters("m", "copy.") + d.formatWatcherCounts() + "\n")
 	d.close()
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
@@ -84,186 +84,188 @@ func playDialogue(t *testing.T, section string) string {
 
 // dialogue is a world in which parties take turns.
 type dialogue struct {
-	*world
-	env     *Env
-	began   time.Time
-	over    chan struct{}
-	inForce atomic.Pointer[compiled.Chain]
-	info    filter.Conn
-	outer   *h2.Conn     // the proxy's side of the connection that has the client's tunnel
-	down    message.Conn // the client's side of that tunnel
-	client  *h2.Conn     // in it, of a client that speaks HTTP/2
-	log     *party
-	watcher *tap.Watcher
+	*testEnv
+	env          *Env
+	startTime    time.Time
+	done         chan struct{}
+	activeChain  atomic.Pointer[compiled.Chain]
+	connInfo     filter.Conn
+	proxyConn    *h2.Conn     // the proxy's side of the connection that has the client's tunnel
+	clientTunnel message.Conn // the client's side of that tunnel
+	clientConn   *h2.Conn     // in it, of a client that speaks HTTP/2
+	log          *testPeer
+	watcher      *tap.Watcher
 
 	// Under world.mu:
-	parties  []*party
-	latest   map[string]*party
-	opened   map[string]int
-	tunnels  string
-	fails    string
-	pipes    []net.Conn
-	used     []*exchange
-	admitted *Admission // of a tunnel
+	peers          []*testPeer
+	latestPeer     map[string]*testPeer
+	connCounts     map[string]int
+	tunnelBehavior string
+	failingWrite   string
+	pipes          []net.Conn
+	usedExchanges  []*exchange
+	admission      *Admission // of a tunnel
 }
 
-func (d *dialogue) Now() *compiled.Chain { return d.inForce.Load() }
+func (d *dialogue) ForNewRequest() *compiled.Chain { return d.activeChain.Load() }
 
-func (d *dialogue) Current() (*compiled.Chain, recheck.Result) { return d.Now(), recheck.Result{} }
+func (d *dialogue) Current() (*compiled.Chain, recheck.Result) {
+	return d.ForNewRequest(), recheck.Result{}
+}
 
-var quiet = slog.New(slog.DiscardHandler)
+var discardLogger = slog.New(slog.DiscardHandler)
 
 // throughTunnel gives an endpoint the hops of a pod in the mesh.
-func throughTunnel(e *compiled.Endpoint) *compiled.Endpoint {
-	e.Hops = []compiled.Hop{{Dial: "node"}, {Connect: &compiled.Connect{Authority: e.Address.String(), Told: true}}}
+func withHBONEHops(e *compiled.Endpoint) *compiled.Endpoint {
+	e.Hops = []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: e.Address.String(), WantsPeerInfo: true}}}
 	return e
 }
 
 func (d *dialogue) pushClusters() {
-	copies := &compiled.Cluster{Name: "m", Limits: d.cluster.Limits, Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
-		throughTunnel(&compiled.Endpoint{Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1}),
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: d.cluster.CircuitBreakers, Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+		withHBONEHops(&compiled.Endpoint{Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1}),
 	}}
-	d.env.Clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": copies}})
+	d.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": mirrorCluster}})
 }
 
 // open starts the proxy and connects the client.
-func (d *dialogue) open() {
-	d.compile()
-	d.log = d.join("log", nil, nil)
-	d.http.Logs, d.chain.Name = []filter.AccessLog{d}, "chain"
-	d.inForce.Store(&d.chain)
+func (d *dialogue) startProxy() {
+	d.compileConfiguredRoute()
+	d.log = d.addPeer("log", nil, nil)
+	d.http.AccessLogs, d.chain.Name = []filter.AccessLog{d}, "chain"
+	d.activeChain.Store(&d.chain)
 	d.cluster.AltStatName, d.cluster.Service.Host = "short", "service"
 	for _, e := range d.cluster.Endpoints {
-		throughTunnel(e)
+		withHBONEHops(e)
 	}
 	if d.budget == nil {
 		d.budget = h2.NewBudget(1 << 30)
 	}
 	d.env = &Env{
-		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: quiet, ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: discardLogger, ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
 			return nil, errors.New("no certificate")
 		}}),
-		Logger: quiet, Budget: d.budget, RequestID: func() string { return "new" }, Enter: d.enter,
-		Peer: func(e *compiled.Endpoint, told *hbone.Told) *telemetry.Peer {
-			if told != nil {
-				return &telemetry.Peer{Name: told.Baggage}
+		Logger: discardLogger, Budget: d.budget, NewRequestID: func() string { return "new" }, NewTunnelHandler: d.newTunnelHandler,
+		LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+			if info != nil {
+				return &telemetry.Peer{Name: info.Baggage}
 			}
 			return &telemetry.Peer{Name: "pod of " + e.Key}
 		},
 	}
-	if d.crowded {
-		d.env.Room = noRoom(&d.env.Stats.Active)
+	if d.memoryExhausted {
+		d.env.MemoryGate = exhaustedMemoryGate(&d.env.Stats.Active)
 	}
-	if slices.Contains(d.shows, "watchers") {
-		d.watch()
+	if slices.Contains(d.shownHeaders, "watchers") {
+		d.enableWatchers()
 	}
 	d.pushClusters()
-	d.info = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.tls}
-	if slices.Contains(d.shows, "record") {
-		d.info.Opened, d.http.Wanted = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
+	d.connInfo = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"), TLS: d.tls}
+	if slices.Contains(d.shownHeaders, "record") {
+		d.connInfo.TunnelStart, d.http.LogDetails = time.Now().Add(-time.Second).UnixNano(), telemetry.WantPolicyTime
 	}
-	ours, theirs := d.pipe()
-	d.outer = h2.NewServer(ours, h2.Options{Logger: quiet}, d.serve)
-	d.client = h2.NewClient(theirs, h2.Options{})
-	d.run(d.outer)
-	d.run(d.client)
-	if d.port {
+	local, remote := d.newPipe()
+	d.proxyConn = h2.NewServer(local, h2.Options{Logger: discardLogger}, d.serveHBONEStream)
+	d.clientConn = h2.NewClient(remote, h2.Options{})
+	d.serveInBackground(d.proxyConn)
+	d.serveInBackground(d.clientConn)
+	if d.onHBONEPort {
 		return
 	}
-	s, err := d.client.Open()
+	s, err := d.clientConn.Open()
 	if err == nil {
-		d.down, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
+		d.clientTunnel, err = hbone.Connect(context.Background(), s, "10.96.0.10:80", nil, false)
 	}
 	if err != nil {
 		d.t.Fatal(err)
 	}
 	if d.http2 {
-		d.client = h2.NewClient(d.down, h2.Options{})
-		d.run(d.client)
+		d.clientConn = h2.NewClient(d.clientTunnel, h2.Options{})
+		d.serveInBackground(d.clientConn)
 	} else {
-		go d.join("client", d.down, nil).hearHTTP1()
+		go d.addPeer("client", d.clientTunnel, nil).receiveHTTP1()
 	}
 	synctest.Wait()
 }
 
-func (d *dialogue) run(c *h2.Conn) { go func() { _ = c.Serve() }() } // its streams learn how it ends
+func (d *dialogue) serveInBackground(c *h2.Conn) { go func() { _ = c.Serve() }() } // its streams learn how it ends
 
-func (d *dialogue) pipe() (ours, theirs net.Conn) {
-	ours, theirs = net.Pipe()
+func (d *dialogue) newPipe() (local, remote net.Conn) {
+	local, remote = net.Pipe()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.pipes = append(d.pipes, theirs)
-	return ours, theirs
+	d.pipes = append(d.pipes, remote)
+	return local, remote
 }
 
 // serve is the proxy's side of a stream of the client's HBONE connection.
-func (d *dialogue) serve(s *h2.Stream) {
-	if d.port {
-		d.env.ServeStream(deaf{s, d}, &d.info, d.Now(), d)
+func (d *dialogue) serveHBONEStream(s *h2.Stream) {
+	if d.onHBONEPort {
+		d.env.ServeStream(failingStream{s, d}, &d.connInfo, d.ForNewRequest(), d)
 		return
 	}
 	if _, err := s.ReadHead(&message.Head{}); err != nil || s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 		return
 	}
-	c := &Connection{Conn: s.Tunnel(), Info: &d.info, Chain: d, HTTP2: d.http2, H2: &h2.Options{Logger: quiet}, Prefix: make([]byte, 3)}
+	c := &Connection{Conn: s.Tunnel(), Info: &d.connInfo, Chains: d, HTTP2: d.http2, H2Options: &h2.Options{Logger: discardLogger}, Prefix: make([]byte, 3)}
 	if _, err := io.ReadFull(c.Conn, c.Prefix); err != nil { // as who finds out the protocol does
 		return
 	}
 	if err := d.env.ServeConn(c); errors.Is(err, ErrParked) {
-		d.log.note("the connection is parked", false)
+		d.log.record("the connection is parked", false)
 	}
 }
 
 // enter is an internal listener. That called "echo" has a service, which says what it hears.
-func (d *dialogue) enter(x *filter.Exchange, a *Admission, to *compiled.Dispatch) Inside {
+func (d *dialogue) newTunnelHandler(x *filter.Exchange, a *Admission, to *compiled.InternalListener) TunnelHandler {
 	if to.Name != "echo" {
 		return nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.admitted = a; x.Conn == &d.info || x.Conn.ID != d.info.ID || a.Conn != &d.info {
+	if d.admission = a; x.Conn == &d.connInfo || x.Conn.ID != d.connInfo.ID || a.Conn != &d.connInfo {
 		d.t.Error("a CONNECT needs its own copy of the connection, and its admission the connection itself")
 	}
-	return echo{}
+	return echoHandler{}
 }
 
-type echo struct{}
+type echoHandler struct{}
 
-func (echo) Serve(t message.Conn) {
+func (echoHandler) Serve(t message.Conn) {
 	_, _ = io.Copy(t, t) // the client sees what is missing
 	_ = t.Close()
 }
 
-func (d *dialogue) join(name string, tunnel message.Conn, s *h2.Stream) *party {
-	p := &party{name: name, began: d.began, tunnel: tunnel, stream: s}
-	who, _, _ := strings.Cut(name, " ")
+func (d *dialogue) addPeer(name string, tunnel message.Conn, s *h2.Stream) *testPeer {
+	p := &testPeer{name: name, startTime: d.startTime, tunnel: tunnel, stream: s}
+	role, _, _ := strings.Cut(name, " ")
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.parties, d.latest[who] = append(d.parties, p), p
+	d.peers, d.latestPeer[role] = append(d.peers, p), p
 	return p
 }
 
 // DialContext connects to the node that all endpoints are on.
 func (d *dialogue) DialContext(context.Context, string, string) (net.Conn, error) {
-	ours, theirs := d.pipe()
-	d.run(h2.NewServer(theirs, h2.Options{Logger: quiet}, d.accept))
-	return ours, nil
+	local, remote := d.newPipe()
+	d.serveInBackground(h2.NewServer(remote, h2.Options{Logger: discardLogger}, d.serveEndpointTunnel))
+	return local, nil
 }
 
 // accept is an endpoint's side of a tunnel.
-func (d *dialogue) accept(s *h2.Stream) {
+func (d *dialogue) serveEndpointTunnel(s *h2.Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
-	who := map[string]string{"10.0.0.1:80": "endpoint", copiesGoTo: "copy", "10.0.0.3:80": "spare"}[h.Authority]
+	role := map[string]string{"10.0.0.1:80": "endpoint", mirrorAddress: "copy", "10.0.0.3:80": "spare"}[h.Authority]
 	d.mu.Lock()
-	how := d.tunnels
+	behavior := d.tunnelBehavior
 	d.mu.Unlock()
-	h = message.Head{Status: 200, Fields: fieldsOf([]string{"baggage:told"})}
-	if delay, err := time.ParseDuration(how); err == nil && who == "endpoint" {
+	h = message.Head{Status: 200, Fields: parseFields([]string{"baggage:told"})}
+	if delay, err := time.ParseDuration(behavior); err == nil && role == "endpoint" {
 		time.Sleep(delay)
-	} else if how == "refused" && who == "endpoint" {
+	} else if behavior == "refused" && role == "endpoint" {
 		h.Status = 503
 	}
 	if s.WriteHead(&h, h.Status != 200) != nil || s.Flush() != nil || h.Status != 200 || s.Await() != nil {
@@ -273,76 +275,76 @@ func (d *dialogue) accept(s *h2.Stream) {
 		return
 	}
 	d.mu.Lock()
-	d.opened[who]++
-	name := fmt.Sprint(who, " ", d.opened[who])
+	d.connCounts[role]++
+	name := fmt.Sprint(role, " ", d.connCounts[role])
 	d.mu.Unlock()
 	if tunnel := s.Tunnel(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
-		_ = h2.NewServer(tunnel, h2.Options{Logger: quiet}, func(s *h2.Stream) {
-			d.join(name, tunnel, s).hearHTTP2()
-			<-d.over
+		_ = h2.NewServer(tunnel, h2.Options{Logger: discardLogger}, func(s *h2.Stream) {
+			d.addPeer(name, tunnel, s).receiveHTTP2()
+			<-d.done
 		}).Serve()
 	} else {
-		d.join(name, tunnel, nil).hearHTTP1()
-		<-d.over
+		d.addPeer(name, tunnel, nil).receiveHTTP1()
+		<-d.done
 	}
 }
 
-func (d *dialogue) step(word, rest string) {
+func (d *dialogue) runStep(word, rest string) {
 	switch word {
 	case "wait":
-		time.Sleep(duration(rest))
+		time.Sleep(mustParseDuration(rest))
 	case "tunnels":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.tunnels = rest
+		d.tunnelBehavior = rest
 	case "fails":
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.fails = rest
+		d.failingWrite = rest
 	case "push":
-		d.push(rest)
+		d.pushConfig(rest)
 	case "recheck":
 		go d.recheck()
 	case "drain":
 		d.env.Draining.Store(true)
 	case "park":
-		d.outer.ParkIdle() // the first look only marks them
-		d.outer.ParkIdle()
+		d.proxyConn.ParkIdle() // the first look only marks them
+		d.proxyConn.ParkIdle()
 	default:
-		d.speak(word, rest)
+		d.runPeerStep(word, rest)
 	}
 }
 
-func (d *dialogue) speak(who, line string) {
-	begins := who == "client" && d.http2 && line[0] >= 'A' && line[0] <= 'Z'
+func (d *dialogue) runPeerStep(role, line string) {
+	begins := role == "client" && d.http2 && line[0] >= 'A' && line[0] <= 'Z'
 	if begins {
-		s, err := d.client.Open()
+		s, err := d.clientConn.Open()
 		if err != nil {
-			d.log.note("the client's connection takes no more requests", false)
+			d.log.record("the client's connection takes no more requests", false)
 			return
 		}
-		d.join(who, d.down, s)
+		d.addPeer(role, d.clientTunnel, s)
 	}
 	d.mu.Lock()
-	p := d.latest[who]
+	p := d.latestPeer[role]
 	d.mu.Unlock()
 	if p == nil {
-		d.log.note("there is no "+who, false)
+		d.log.record("there is no "+role, false)
 		return
 	}
 	go func() {
-		if p.say(line); begins {
-			p.hearHTTP2()
+		if p.runCommand(line); begins {
+			p.receiveHTTP2()
 		}
 	}()
 }
 
-func (d *dialogue) push(what string) {
-	switch what {
+func (d *dialogue) pushConfig(spec string) {
+	switch spec {
 	case "nothing":
-		d.inForce.Store(nil)
+		d.activeChain.Store(nil)
 	case "tcp":
-		d.inForce.Store(&compiled.Chain{TCP: &compiled.TCP{}})
+		d.activeChain.Store(&compiled.Chain{TCP: &compiled.TCPProxy{}})
 	case "tls":
 		c, e := *d.cluster, *d.cluster.Endpoints[0]
 		e.Hops = append(slices.Clone(e.Hops), compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
@@ -350,39 +352,39 @@ func (d *dialogue) push(what string) {
 		d.pushClusters()
 	default:
 		next := *d.http
-		next.Filters, next.Plan = nil, nil
-		for name := range strings.SplitSeq(what, ", ") {
+		next.Filters, next.RecheckPlan = nil, nil
+		for name := range strings.SplitSeq(spec, ", ") {
 			if name != "" {
 				addFilter(&next, name)
 			}
 		}
-		d.inForce.Store(&compiled.Chain{Name: "new", HTTP: &next})
+		d.activeChain.Store(&compiled.Chain{Name: "new", HTTP: &next})
 	}
 }
 
 func (d *dialogue) recheck() {
 	d.env.Recheck()
 	d.mu.Lock()
-	a := d.admitted
+	a := d.admission
 	d.mu.Unlock()
 	if a == nil {
 		return
 	}
-	if r := a.Recheck(d.Now().HTTP); r.Action == recheck.Deny {
-		d.log.note("the tunnel is denied: "+r.Denial.Details, false)
+	if r := a.Recheck(d.ForNewRequest().HTTP); r.Action == recheck.Deny {
+		d.log.record("the tunnel is denied: "+r.Denial.Details, false)
 	}
 }
 
 // tell returns what has come of a step: first at the endpoints, then at the client, then in the log.
-func (d *dialogue) tell(before time.Duration) (out string) {
+func (d *dialogue) formatEvents(before time.Duration) (out string) {
 	d.mu.Lock()
-	all := slices.Clone(d.parties)
+	all := slices.Clone(d.peers)
 	d.mu.Unlock()
-	order := func(p *party) int { return strings.Index("en sp co cl lo", p.name[:2]) }
-	slices.SortStableFunc(all, func(a, b *party) int { return order(a) - order(b) })
+	order := func(p *testPeer) int { return strings.Index("en sp co cl lo", p.name[:2]) }
+	slices.SortStableFunc(all, func(a, b *testPeer) int { return order(a) - order(b) })
 	for _, p := range all {
-		for _, e := range p.tell() {
-			if slices.Contains(d.shows, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
+		for _, e := range p.takeEvents() {
+			if slices.Contains(d.shownHeaders, "no-endpoint") && strings.HasPrefix(p.name, "endpoint") {
 				continue
 			}
 			if out += "  "; e.at != before {
@@ -402,31 +404,31 @@ func (d *dialogue) close() {
 	for _, p := range pipes {
 		_ = p.Close()
 	}
-	close(d.over)
+	close(d.done)
 	c, copied := d.env.Clusters.Get("c"), d.env.Clusters.Get("m")
 	d.env.Clusters.Close()
 	time.Sleep(time.Hour) // for whoever still waits, and for timers that come late
 	synctest.Wait()
-	wantIdle(d.t, &d.env.Stats)
-	wantIdle(d.t, &c.Stats)
-	wantIdle(d.t, &copied.Stats)
+	checkGaugesZero(d.t, &d.env.Stats)
+	checkGaugesZero(d.t, &c.Stats)
+	checkGaugesZero(d.t, &copied.Stats)
 	if n := d.budget.Held(); n != 0 {
 		d.t.Errorf("%d bytes are still counted when all is over", n)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, e := range d.used {
-		wantClean(d.t, e)
+	for _, e := range d.usedExchanges {
+		checkExchangeCleared(d.t, e)
 	}
 }
 
 // noRoom is a kind of work for which there is no memory, as long as no time passes.
-func noRoom(under *atomic.Int64) *memory.Kind {
+func exhaustedMemoryGate(inFlight *atomic.Int64) *memory.WorkKind {
 	limit := debug.SetMemoryLimit(-1) // a monitor sets that of the process
 	defer debug.SetMemoryLimit(limit)
 	m := memory.NewMonitor(memory.Options{Limit: 64 << 10})
 	var other atomic.Int64
-	first := m.Kind(1, &other)
-	first.Enter(other.Add(1), netip.AddrPort{}) // has garbage looked for, so that the next one does not
-	return m.Kind(1, under)
+	first := m.AddWorkKind(1, &other)
+	first.Admit(other.Add(1), netip.AddrPort{}) // has garbage looked for, so that the next one does not
+	return m.AddWorkKind(1, inFlight)
 }

@@ -24,14 +24,14 @@ import (
 type Env struct {
 	Clusters *cluster.Manager
 	// Peer finds the workload of an endpoint, nil if none is known. told is what its proxy says, if it was asked.
-	Peer func(ep *compiled.Endpoint, told *hbone.Told) *telemetry.Peer
+	LookupPeer func(ep *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer
 	// RequestID makes a request id (a UUID).
-	RequestID func() string
+	NewRequestID func() string
 	// Gateways are the identities of those whose x-forwarded-for is believed; nil: everybody's.
-	Gateways compiled.Identities
+	TrustedGateways compiled.IdentityPatterns
 	// Enter makes the inside of a CONNECT that was routed to an internal listener, before the CONNECT is answered; nil: it would
 	// lead nowhere. The Inside keeps nothing of x; it may keep a.
-	Enter func(x *filter.Exchange, a *Admission, to *compiled.Dispatch) Inside
+	NewTunnelHandler func(x *filter.Exchange, a *Admission, to *compiled.InternalListener) TunnelHandler
 	// Draining: answers to HTTP/1.1 requests say Connection: close, and an HTTP/2 connection gets GOAWAY with its next request.
 	Draining atomic.Bool
 	// DrainTime is how long a request may continue after a push has changed one of
@@ -42,23 +42,23 @@ type Env struct {
 	// Budget bounds long heads and what filters make exchanges hold of bodies, together with what waits to be read; nil: nothing does.
 	Budget *h2.Budget
 	// Room tells whether there is memory for one more request; nil: there always is.
-	Room *memory.Kind
+	MemoryGate *memory.WorkKind
 	// Routes count requests by route while somebody looks; nil: never.
-	Routes *metrics.Routes
+	RouteMetrics *metrics.Routes
 	// History records the traffic of each Service. It may be nil.
 	History *history.Recorder
 	// Failures are told of requests that fail; nil: nobody is.
-	Failures *diagnosis.Log
+	FailureLog *diagnosis.Log
 	// Tap shows requests as they end; nil: to nobody.
 	Tap *tap.Tap
 
 	date            dateCache
-	exchanges       exchanges
+	pool            exchangePool
 	tunnelSnapshots recheck.SnapshotCache
 }
 
 // Inside is what a tunnel leads into.
-type Inside interface {
+type TunnelHandler interface {
 	// Serve takes over the tunnel's bytes, once the CONNECT has been answered. It returns when the tunnel is over, or has given its
 	// goroutine back.
 	Serve(t message.Conn)

@@ -18,29 +18,29 @@ import (
 )
 
 // filters are those that scenarios may name.
-var filters = map[string]filter.HTTP{
-	"upper":        upper{},    // makes bodies upper-case, piece by piece
-	"refuses bad":  refuser{},  // ends a request whose body has "bad"
-	"dislikes bad": disliker{}, // ends an answer whose body has "bad"
-	"fails bad":    failer{},   // fails on a request's body that has "bad"
-	"counts":       counter{},  // says in trailers how long the bodies were
-	"relays":       relay{},    // takes both, and gives them as they are
-	"signs":        signer{},   // adds something behind both bodies
-	"replaces":     replacer{}, // puts "other" in the place of both, and gives one to a message without
-	"answers":      answerer{}, // has another answer in the place of the endpoint's
-	"detours":      detourer{}, // reads both on a goroutine of its own, and gives each word back when the next has come
+var simpleFilters = map[string]filter.HTTP{
+	"upper":        upperCaseFilter{},     // makes bodies upper-case, piece by piece
+	"refuses bad":  requestBodyRejecter{}, // ends a request whose body has "bad"
+	"dislikes bad": responseBodyFailer{},  // ends an answer whose body has "bad"
+	"fails bad":    requestBodyFailer{},   // fails on a request's body that has "bad"
+	"counts":       bodySizeFilter{},      // says in trailers how long the bodies were
+	"relays":       takeAndReturnFilter{}, // takes both, and gives them as they are
+	"signs":        bodySuffixFilter{},    // adds something behind both bodies
+	"replaces":     bodyReplacer{},        // puts "other" in the place of both, and gives one to a message without
+	"answers":      responseReplacer{},    // has another answer in the place of the endpoint's
+	"detours":      delayingFilter{},      // reads both on a goroutine of its own, and gives each word back when the next has come
 }
 
 // filtersWith are others, which have a value.
-var filtersWith = map[string]func(string) filter.HTTP{
-	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return reader{limit: n} }, // looks at so much of both bodies, and says what it has seen
+var filterFactories = map[string]func(string) filter.HTTP{
+	"reads": func(v string) filter.HTTP { n, _ := strconv.Atoi(v); return bodyReadingFilter{limit: n} }, // looks at so much of both bodies, and says what it has seen
 	"sets": func(v string) filter.HTTP { // NAME:VALUE, a header of the request
 		name, value, _ := strings.Cut(v, ":")
-		return does(func(x *filter.Exchange) filter.Action { x.Request.Fields.SetName(name, value); return filter.Continue })
+		return requestFunc(func(x *filter.Exchange) filter.Action { x.Request.Fields.SetName(name, value); return filter.Continue })
 	},
 	"waits": func(v string) filter.HTTP { // and gives up if the request ends meanwhile
-		return does(func(x *filter.Exchange) filter.Action {
-			if !x.Wait(duration(v)) {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
+			if !x.Wait(mustParseDuration(v)) {
 				return filter.Abandon
 			}
 			return filter.Continue
@@ -48,7 +48,7 @@ var filtersWith = map[string]func(string) filter.HTTP{
 	},
 	"holds": func(v string) filter.HTTP { // memory, or refuses the request
 		n, _ := strconv.Atoi(v)
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if !x.Hold(n) {
 				return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Body: "no room", Details: "no_room"})
 			}
@@ -56,7 +56,7 @@ var filtersWith = map[string]func(string) filter.HTTP{
 		})
 	},
 	"leads": func(v string) filter.HTTP { // to a cluster by the header "to", after the route was chosen
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			before, cluster := x.Route()
 			x.Request.Fields.SetName("to", v)
 			x.ClearRoute()
@@ -66,16 +66,16 @@ var filtersWith = map[string]func(string) filter.HTTP{
 		})
 	},
 	"gives-up": func(string) filter.HTTP {
-		return does(func(*filter.Exchange) filter.Action { return filter.Abandon })
+		return requestFunc(func(*filter.Exchange) filter.Action { return filter.Abandon })
 	},
 	"denies": func(v string) filter.HTTP { // with these details
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v})
 		})
 	},
 	"takes-once": func(string) filter.HTTP { // as of a token that is used up
 		var used atomic.Bool
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if used.Swap(true) {
 				return x.Reply(filter.Reply{Status: http.StatusUnauthorized, Details: "used_up"})
 			}
@@ -84,7 +84,7 @@ var filtersWith = map[string]func(string) filter.HTTP{
 	},
 	"wants": func(v string) filter.HTTP { // NAME:VALUE, and takes that header away
 		name, value, _ := strings.Cut(v, ":")
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			if got, _ := x.Request.Get(name); got != value {
 				return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: "not_wanted"})
 			}
@@ -93,165 +93,174 @@ var filtersWith = map[string]func(string) filter.HTTP{
 		})
 	},
 	"forbids": func(v string) filter.HTTP { // by policy, or because the service that decides is "down"
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/none"}
 			return x.Reply(filter.Reply{Status: http.StatusForbidden, Details: v, Cause: map[string]failures.Cause{"down": failures.AuthorizationService}[v]})
 		})
 	},
 	"allows": func(string) filter.HTTP {
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Record.Authz.Verdict = &telemetry.Verdict{Policy: "shop/all", Allowed: true}
 			return filter.Continue
 		})
 	},
-	"reports": func(string) filter.HTTP { return reporter{} },
+	"reports": func(string) filter.HTTP { return finishMarker{} },
 	"looks": func(string) filter.HTTP { // at the request's route and trailers, and says what it has seen
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			route, cluster := x.Route()
 			return x.Reply(filter.Reply{Status: http.StatusOK, Details: fmt.Sprintf("route=%t,cluster=%s,own=%v,trailers=%s",
-				route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(written(x.Trailer())))})
+				route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(formatFields(x.Trailer())))})
 		})
 	},
-	"stands-by": func(v string) filter.HTTP { return bystander{answers: v == "and-answers"} },
-	"limits":    func(string) filter.HTTP { return limiter{} },
+	"stands-by": func(v string) filter.HTTP { return replyObserver{replacesReply: v == "and-answers"} },
+	"limits":    func(string) filter.HTTP { return exhaustedRateLimit{} },
 	"interrupts": func(v string) filter.HTTP { // the request after so long
-		return does(func(x *filter.Exchange) filter.Action {
-			t := time.AfterFunc(duration(v), x.Interrupt)
+		return requestFunc(func(x *filter.Exchange) filter.Action {
+			t := time.AfterFunc(mustParseDuration(v), x.Interrupt)
 			x.OnEnd(func() { t.Stop() })
 			return filter.Continue
 		})
 	},
 	"sleeps": func(v string) filter.HTTP { // whatever becomes of the request
-		return does(func(*filter.Exchange) filter.Action { time.Sleep(duration(v)); return filter.Continue })
+		return requestFunc(func(*filter.Exchange) filter.Action { time.Sleep(mustParseDuration(v)); return filter.Continue })
 	},
 	"remembers": func(string) filter.HTTP { // something of the client in each place that filters have
-		return does(func(x *filter.Exchange) filter.Action {
+		return requestFunc(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("token", "sub", "ann")
 			x.State.Set("user", "ann", filter.NotShared)
 			x.SetLocal("test", "ann")
 			return filter.Continue
 		})
 	},
-	"panics": func(v string) filter.HTTP { return panics{on: v} }, // when a body has that
+	"panics": func(v string) filter.HTTP { return panickingFilter{trigger: v} }, // when a body has that
 }
 
 // bystander marks the answers to requests that have not reached it, or has another answer.
-type bystander struct{ answers bool }
+type replyObserver struct{ replacesReply bool }
 
-func (bystander) Name() string                           { return "test" }
-func (bystander) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (b bystander) ResponseAlone(x *filter.Exchange) {
-	if b.answers {
+func (replyObserver) Name() string                           { return "test" }
+func (replyObserver) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (b replyObserver) OnLocalReply(x *filter.Exchange) {
+	if b.replacesReply {
 		x.Reply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
 		return
 	}
 	x.Response.Fields.Append("x-stood-by", "yes")
 }
 
-type does func(*filter.Exchange) filter.Action
+type requestFunc func(*filter.Exchange) filter.Action
 
-func (does) Name() string                               { return "test" }
-func (f does) Request(x *filter.Exchange) filter.Action { return f(x) }
+func (requestFunc) Name() string                               { return "test" }
+func (f requestFunc) Request(x *filter.Exchange) filter.Action { return f(x) }
 
-type panics struct {
-	named
-	on string
+type panickingFilter struct {
+	testFilterName
+	trigger string
 }
 
-func (f panics) Request(x *filter.Exchange) filter.Action { x.PassBody(f); return filter.Continue }
-func (f panics) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if bytes.Contains(p, []byte(f.on)) {
+func (f panickingFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (f panickingFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if bytes.Contains(p, []byte(f.trigger)) {
 		panic("a mistake")
 	}
 	return p, nil
 }
 
-type named struct{}
+type testFilterName struct{}
 
-func (named) Name() string { return "test" }
+func (testFilterName) Name() string { return "test" }
 
-type upper struct{ named }
+type upperCaseFilter struct{ testFilterName }
 
-func (f upper) Request(x *filter.Exchange) filter.Action { x.PassBody(f); return filter.Continue }
-func (f upper) Response(x *filter.Exchange)              { x.PassBody(f) }
-func (upper) Data(p []byte, _ *header.Fields) ([]byte, error) {
+func (f upperCaseFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (f upperCaseFilter) Response(x *filter.Exchange) { x.AddBodyFilter(f) }
+func (upperCaseFilter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	return bytes.ToUpper(p), nil
 }
 
-type reader struct {
-	named
+type bodyReadingFilter struct {
+	testFilterName
 	limit int
 }
 
-func (f reader) see(x *filter.Exchange, h *header.Fields) bool {
+func (f bodyReadingFilter) readAndReport(x *filter.Exchange, h *header.Fields) bool {
 	body, all, err := x.ReadBody(f.limit)
-	h.Append("x-filter", fmt.Sprintf("%q,%v", runs(string(body)), all))
+	h.Append("x-filter", fmt.Sprintf("%q,%v", compressRuns(string(body)), all))
 	return err == nil
 }
 
-func (f reader) Request(x *filter.Exchange) filter.Action {
-	if !f.see(x, &x.Request.Fields) {
+func (f bodyReadingFilter) Request(x *filter.Exchange) filter.Action {
+	if !f.readAndReport(x, &x.Request.Fields) {
 		return filter.Abandon
 	}
 	return filter.Continue
 }
-func (f reader) Response(x *filter.Exchange) { f.see(x, &x.Response.Fields) }
+func (f bodyReadingFilter) Response(x *filter.Exchange) { f.readAndReport(x, &x.Response.Fields) }
 
-type refuser struct{ named }
+type requestBodyRejecter struct{ testFilterName }
 
-func (f refuser) Request(x *filter.Exchange) filter.Action { x.PassBody(f); return filter.Continue }
-func (refuser) Data(p []byte, _ *header.Fields) ([]byte, error) {
+func (f requestBodyRejecter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (requestBodyRejecter) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if bytes.Contains(p, []byte("bad")) {
 		return nil, &filter.Reply{Status: http.StatusUnprocessableEntity, Body: "it is bad", Details: "bad_body"}
 	}
 	return p, nil
 }
 
-type signer struct{ named }
+type bodySuffixFilter struct{ testFilterName }
 
-func (f signer) Request(x *filter.Exchange) filter.Action {
+func (f bodySuffixFilter) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
-	x.PassBody(f)
+	x.AddBodyFilter(f)
 	return filter.Continue
 }
-func (f signer) Response(x *filter.Exchange) {
+func (f bodySuffixFilter) Response(x *filter.Exchange) {
 	x.Response.Fields.Del(header.ContentLength)
-	x.PassBody(f)
+	x.AddBodyFilter(f)
 }
-func (signer) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (bodySuffixFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil {
 		return append(bytes.Clone(p), " signed"...), nil
 	}
 	return p, nil
 }
 
-type replacer struct{ named }
+type bodyReplacer struct{ testFilterName }
 
-func (f replacer) Request(x *filter.Exchange) filter.Action {
+func (f bodyReplacer) Request(x *filter.Exchange) filter.Action {
 	x.Request.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 	return filter.Continue
 }
-func (f replacer) Response(x *filter.Exchange) {
+func (f bodyReplacer) Response(x *filter.Exchange) {
 	x.Response.Fields.Del(header.ContentLength)
 	x.SetBody([]byte("other"))
 }
 
-type answerer struct{ named }
+type responseReplacer struct{ testFilterName }
 
-func (answerer) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (answerer) Response(x *filter.Exchange) {
+func (responseReplacer) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (responseReplacer) Response(x *filter.Exchange) {
 	x.Reply(filter.Reply{Status: http.StatusTeapot, Body: "tea", Details: "no_coffee"})
 }
 
-type detourer struct{ named }
+type delayingFilter struct{ testFilterName }
 
-func (f detourer) Request(x *filter.Exchange) filter.Action {
-	f.detour(x, &x.Request.Fields)
+func (f delayingFilter) Request(x *filter.Exchange) filter.Action {
+	f.delayBody(x, &x.Request.Fields)
 	return filter.Continue
 }
-func (f detourer) Response(x *filter.Exchange) { f.detour(x, &x.Response.Fields) }
-func (detourer) detour(x *filter.Exchange, h *header.Fields) {
+func (f delayingFilter) Response(x *filter.Exchange) { f.delayBody(x, &x.Response.Fields) }
+func (delayingFilter) delayBody(x *filter.Exchange, h *header.Fields) {
 	h.Del(header.ContentLength)
 	from := x.TakeBody()
 	if from == nil {
@@ -276,69 +285,75 @@ func (detourer) detour(x *filter.Exchange, h *header.Fields) {
 			}
 		}
 	}()
-	x.GiveBody(piped{r})
+	x.SetBodySource(pipeSource{r})
 }
 
 // piped is the end of a pipe as the source of a body.
-type piped struct{ *io.PipeReader }
+type pipeSource struct{ *io.PipeReader }
 
-func (piped) Buffered() (int, bool)   { return 0, false }
-func (piped) Trailer() *header.Fields { return nil }
-func (p piped) Close()                { _ = p.PipeReader.Close() }
+func (pipeSource) Buffered() (int, bool)   { return 0, false }
+func (pipeSource) Trailer() *header.Fields { return nil }
+func (p pipeSource) Close()                { _ = p.PipeReader.Close() }
 
 // limiter is a rate limit whose quota is used up.
-type limiter struct{ named }
+type exhaustedRateLimit struct{ testFilterName }
 
-func (limiter) Request(x *filter.Exchange) filter.Action {
+func (exhaustedRateLimit) Request(x *filter.Exchange) filter.Action {
 	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
 }
 
-type disliker struct{ named }
+type responseBodyFailer struct{ testFilterName }
 
-func (disliker) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (disliker) Response(x *filter.Exchange)            { x.PassBody(failer{}) }
+func (responseBodyFailer) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (responseBodyFailer) Response(x *filter.Exchange)            { x.AddBodyFilter(requestBodyFailer{}) }
 
-type failer struct{ named }
+type requestBodyFailer struct{ testFilterName }
 
-func (f failer) Request(x *filter.Exchange) filter.Action { x.PassBody(f); return filter.Continue }
-func (failer) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (f requestBodyFailer) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(f)
+	return filter.Continue
+}
+func (requestBodyFailer) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	if bytes.Contains(p, []byte("bad")) || trailers != nil && trailers.Len() > 0 && trailers.At(0).Name == "bad" {
 		return nil, errors.New("it cannot go on")
 	}
 	return p, nil
 }
 
-type counter struct{ named }
+type bodySizeFilter struct{ testFilterName }
 
-func (counter) Request(x *filter.Exchange) filter.Action {
-	x.PassBody(new(count))
+func (bodySizeFilter) Request(x *filter.Exchange) filter.Action {
+	x.AddBodyFilter(new(byteCounter))
 	return filter.Continue
 }
-func (counter) Response(x *filter.Exchange) { x.PassBody(new(count)) }
+func (bodySizeFilter) Response(x *filter.Exchange) { x.AddBodyFilter(new(byteCounter)) }
 
-type count int
+type byteCounter int
 
-func (c *count) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	if len(p) > copySize {
+func (c *byteCounter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if len(p) > maxFilterChunk {
 		return nil, errors.New("a piece is longer than filters are promised")
 	}
-	if *c += count(len(p)); trailers != nil {
+	if *c += byteCounter(len(p)); trailers != nil {
 		trailers.Append("count", strconv.Itoa(int(*c)))
 	}
 	return p, nil
 }
 
-type relay struct{ named }
+type takeAndReturnFilter struct{ testFilterName }
 
-func (f relay) Request(x *filter.Exchange) filter.Action { f.Response(x); return filter.Continue }
-func (relay) Response(x *filter.Exchange) {
+func (f takeAndReturnFilter) Request(x *filter.Exchange) filter.Action {
+	f.Response(x)
+	return filter.Continue
+}
+func (takeAndReturnFilter) Response(x *filter.Exchange) {
 	if from := x.TakeBody(); from != nil {
-		x.GiveBody(from)
+		x.SetBodySource(from)
 	}
 }
 
 // reporter is told of each request's end, and leaves a mark in its record.
-type reporter struct{ named }
+type finishMarker struct{ testFilterName }
 
-func (reporter) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (reporter) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }
+func (finishMarker) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (finishMarker) Finish(x *filter.Exchange)              { x.Record.ResponseCodeDetails += ",reported" }

@@ -11,38 +11,38 @@ import (
 )
 
 // cacheLine is what a processor fetches at a time.
-const cacheLine = 64
+const cacheLineSize = 64
 
 // lines counts the cache lines of an exchange that have something in them when its request is logged.
-type lines struct{ used []int }
+type cacheLineCounter struct{ used []int }
 
-func (l *lines) Log(r *telemetry.Record) {
+func (l *cacheLineCounter) Log(r *telemetry.Record) {
 	e := (*exchange)(unsafe.Add(unsafe.Pointer(r), -int(unsafe.Offsetof(exchange{}.rec))))
 	all := unsafe.Slice((*byte)(unsafe.Pointer(e)), unsafe.Sizeof(*e))
-	for i := 0; i < len(all); i += cacheLine {
-		if slices.ContainsFunc(all[i:min(len(all), i+cacheLine)], func(b byte) bool { return b != 0 }) {
-			l.used = append(l.used, i/cacheLine)
+	for i := 0; i < len(all); i += cacheLineSize {
+		if slices.ContainsFunc(all[i:min(len(all), i+cacheLineSize)], func(b byte) bool { return b != 0 }) {
+			l.used = append(l.used, i/cacheLineSize)
 		}
 	}
 }
 
 // With hundreds of requests under way what they have in memory is not in the cache, and waiting for it is most of what they cost. So an exchange
 // may only grow where a plain request does not look. The figures are what there is: whoever makes them smaller writes that down here.
-func TestFootprint(t *testing.T) {
-	const mostLines, mostBytes = 31, 3888
-	l := &lines{}
+func TestExchangeCacheFootprint(t *testing.T) {
+	const maxLines, maxBytes = 31, 3888
+	l := &cacheLineCounter{}
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t)
-		w.todo = []string{"200 hello"}
-		w.begin(`"route":{"cluster":"c"}`, "")
-		w.http.Logs = []filter.AccessLog{l}
-		w.converse([]string{"GET /"})
+		w := newTestEnv(t)
+		w.endpointScript = []string{"200 hello"}
+		w.compileRoute(`"route":{"cluster":"c"}`, "")
+		w.http.AccessLogs = []filter.AccessLog{l}
+		w.sendRequests([]string{"GET /"})
 	})
-	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.used), unsafe.Sizeof(exchange{})/cacheLine, l.used)
-	if len(l.used) > mostLines || len(l.used) == 0 {
-		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.used), mostLines)
+	t.Logf("a GET has something in %d of %d cache lines: %v", len(l.used), unsafe.Sizeof(exchange{})/cacheLineSize, l.used)
+	if len(l.used) > maxLines || len(l.used) == 0 {
+		t.Errorf("a GET has something in %d cache lines, and may in %d", len(l.used), maxLines)
 	}
-	if n := unsafe.Sizeof(exchange{}); n > mostBytes {
-		t.Errorf("an exchange has %d bytes, and may have %d", n, mostBytes)
+	if n := unsafe.Sizeof(exchange{}); n > maxBytes {
+		t.Errorf("an exchange has %d bytes, and may have %d", n, maxBytes)
 	}
 }

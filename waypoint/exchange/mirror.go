@@ -20,14 +20,14 @@ const mirrorTimeout = 15 * time.Second
 
 // mirror sends copies of the request to the clusters that the route names, and forgets the answers. A body that is not there yet follows as
 // it comes; the request itself never waits for a copy.
-func (e *exchange) mirror(f *route.Forward) {
+func (e *exchange) startMirrors(f *route.Forward) {
 	for i := range f.Mirrors {
 		m := &f.Mirrors[i]
-		if !m.Part.Has(rand.Uint64()) {
+		if !m.Part.Includes(rand.Uint64()) {
 			continue
 		}
 		c := e.env.Clusters.Get(m.Cluster)
-		if c == nil || c.Config().Refused != nil || e.req.Upgrade != "" {
+		if c == nil || c.Config().ConfigErr != nil || e.req.Upgrade != "" {
 			e.env.Stats.MirrorsLeftOut.Add(1)
 			continue
 		}
@@ -39,16 +39,16 @@ func (e *exchange) mirror(f *route.Forward) {
 		head.Fields.Del(header.Expect)
 		if m.TraceSampled != nil { // istiod has copies left out of the traces of what is copied
 			span := e.span.Sample(*m.TraceSampled)
-			span.Inject((*carrier)(head))
+			span.Inject((*traceCarrier)(head))
 		}
 		e.env.Stats.Mirrors.Add(1)
-		bound := c.Bind(&e.req, e.x.Conn.Remote, e.x.Conn.Local) // by the name of the service, without the suffix
-		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, Name: e.req.Authority}, bound, head, e.body.copy(), e.body.none, e.down.Version())
+		bound := c.BindRequest(&e.req, e.x.Conn.Remote, e.x.Conn.Local) // by the name of the service, without the suffix
+		go sendMirror(c, cluster.PickContext{OriginalDst: e.x.Conn.Local, DynamicHost: e.req.Authority}, bound, head, e.body.newMirrorBody(), e.body.none, e.downstream.Version())
 	}
 }
 
-func sendMirror(c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Binding, head *message.Head, body *bodyCopy, noBody bool, v message.Version) {
-	defer body.leave()
+func sendMirror(c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Binding, head *message.Head, body *mirrorBody, noBody bool, v message.Version) {
+	defer body.release()
 	ctx, cancel := context.WithTimeout(body.ctx, mirrorTimeout)
 	lease, err := c.Lease(ctx, &pick, v, bound)
 	cancel()
@@ -56,7 +56,7 @@ func sendMirror(c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Bin
 		return
 	}
 	host, up := lease.Host, lease.Stream
-	defer host.End()
+	defer host.EndRequest()
 	defer lease.Release()
 	stop := context.AfterFunc(body.ctx, func() { up.Reset(message.Cancel) })
 	defer func() {
@@ -78,26 +78,26 @@ func sendMirror(c *cluster.Cluster, pick cluster.PickContext, bound *cluster.Bin
 			body.send(up)
 		}()
 	}
-	if discard(up, head) != nil {
+	if discardResponse(up, head) != nil {
 		up.Reset(message.Cancel)
 	} else {
-		host.Heard()
+		host.MarkAlive()
 		host.Stats.RequestsSuccess.Add(1)
 	}
-	if !body.whole() {
-		body.giveUp() // who has answered already needs no more of it
+	if !body.isComplete() {
+		body.cancel() // who has answered already needs no more of it
 	}
 	<-sent
 }
 
 // discard reads an answer to its end.
-func discard(up message.Stream, head *message.Head) error {
+func discardResponse(up message.Stream, head *message.Head) error {
 	for {
 		end, err := up.ReadHead(head)
 		if err != nil || end {
 			return err
 		}
-		if !head.Informational() {
+		if !head.IsInformational() {
 			break
 		}
 	}
@@ -106,107 +106,107 @@ func discard(up message.Stream, head *message.Head) error {
 }
 
 // copyAhead is how far a copied request may fall behind the original: what Envoy buffers for a connection. A slower one is given up.
-const copyAhead = 1 << 20
+const maxMirrorBacklog = 1 << 20
 
 // bodyCopy is the body of a copied request: what has come of the original's, and has not been sent yet. The original's side never waits.
-type bodyCopy struct {
+type mirrorBody struct {
 	budget *h2.Budget         // for what waits
 	ctx    context.Context    //nolint:containedctx // ends when nobody sends the copy any more
-	giveUp context.CancelFunc // ends the copy before its end
+	cancel context.CancelFunc // ends the copy before its end
 
-	mu      sync.Mutex
-	more    sync.Cond
-	waiting []byte
-	trailer *header.Fields
-	ended   bool // all of the body has come
+	mu       sync.Mutex
+	cond     sync.Cond
+	pending  []byte
+	trailer  *header.Fields
+	complete bool // all of the body has come
 }
 
 // copy makes a copy of the body, with what is there of it so far.
-func (b *requestBody) copy() *bodyCopy {
-	c := &bodyCopy{budget: b.e.env.Budget}
-	c.more.L = &c.mu
-	c.ctx, c.giveUp = context.WithCancel(context.Background())
+func (b *requestBody) newMirrorBody() *mirrorBody {
+	c := &mirrorBody{budget: b.e.env.Budget}
+	c.cond.L = &c.mu
+	c.ctx, c.cancel = context.WithCancel(context.Background())
 	context.AfterFunc(c.ctx, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.more.Signal()
+		c.cond.Signal()
 	})
-	whole := b.collect()
-	c.put(b.kept)
+	whole := b.readIfComplete()
+	c.enqueue(b.buffered)
 	if whole {
-		c.end(b.trailer)
+		c.markComplete(b.trailer)
 	} else {
-		b.copies = append(b.copies, c)
+		b.mirrors = append(b.mirrors, c)
 	}
 	return c
 }
 
 // leaveCopies gives up the copies of a body that nobody reads on.
-func (b *requestBody) leaveCopies() {
-	for i, c := range b.copies {
-		if !c.whole() {
-			c.giveUp()
+func (b *requestBody) cancelMirrors() {
+	for i, c := range b.mirrors {
+		if !c.isComplete() {
+			c.cancel()
 		}
-		b.copies[i] = nil
+		b.mirrors[i] = nil
 	}
-	b.copies = b.copies[:0]
+	b.mirrors = b.mirrors[:0]
 }
 
 // put adds bytes, or gives the copy up if it has fallen too far behind.
-func (c *bodyCopy) put(p []byte) {
+func (c *mirrorBody) enqueue(p []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.ctx.Err() != nil || len(p) == 0:
-	case len(c.waiting)+len(p) > copyAhead || !c.budget.Hold(int64(len(p))):
-		c.giveUp()
+	case len(c.pending)+len(p) > maxMirrorBacklog || !c.budget.Hold(int64(len(p))):
+		c.cancel()
 	default:
-		c.waiting = append(c.waiting, p...)
-		c.more.Signal()
+		c.pending = append(c.pending, p...)
+		c.cond.Signal()
 	}
 }
 
 // whole tells whether all of the body has come.
-func (c *bodyCopy) whole() bool {
+func (c *mirrorBody) isComplete() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.ended
+	return c.complete
 }
 
-func (c *bodyCopy) end(trailer *header.Fields) {
+func (c *mirrorBody) markComplete(trailer *header.Fields) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if trailer != nil {
 		c.trailer = new(trailer.Clone())
 	}
-	c.ended = true
-	timer := time.AfterFunc(mirrorTimeout, c.giveUp)
+	c.complete = true
+	timer := time.AfterFunc(mirrorTimeout, c.cancel)
 	context.AfterFunc(c.ctx, func() { timer.Stop() })
-	c.more.Signal()
+	c.cond.Signal()
 }
 
 // leave is the end of the copy.
-func (c *bodyCopy) leave() {
-	c.giveUp()
+func (c *mirrorBody) release() {
+	c.cancel()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.budget.Release(int64(len(c.waiting)))
-	c.waiting = nil
+	c.budget.Release(int64(len(c.pending)))
+	c.pending = nil
 }
 
 // send sends the body as it comes. What goes wrong shows on the stream's reading side.
-func (c *bodyCopy) send(up message.Stream) {
+func (c *mirrorBody) send(up message.Stream) {
 	if up.Flush() != nil {
 		return
 	}
 	var spare []byte
 	for {
 		c.mu.Lock()
-		for len(c.waiting) == 0 && !c.ended && c.ctx.Err() == nil {
-			c.more.Wait()
+		for len(c.pending) == 0 && !c.complete && c.ctx.Err() == nil {
+			c.cond.Wait()
 		}
-		p, last := c.waiting, c.ended
-		c.waiting = spare[:0]
+		p, last := c.pending, c.complete
+		c.pending = spare[:0]
 		c.mu.Unlock()
 		_, err := up.Write(p)
 		c.budget.Release(int64(len(p)))

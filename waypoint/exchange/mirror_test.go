@@ -7,19 +7,19 @@ import (
 )
 
 // A copy that falls too far behind its original is given up, and gives back what it holds.
-func TestCopyThatFallsBehind(t *testing.T) {
+func TestSlowMirrorIsCanceled(t *testing.T) {
 	e := newExchange()
-	e.env, e.down = &Env{Budget: h2.NewBudget(1 << 30)}, &answering{pieces: []string{"more", "to come"}}
-	c := e.body.copy()
-	c.put(make([]byte, copyAhead-1))
-	if c.put([]byte("x")); c.ctx.Err() != nil || e.env.Budget.Held() != copyAhead {
+	e.env, e.downstream = &Env{Budget: h2.NewBudget(1 << 30)}, &chunkedResponseStream{chunks: []string{"more", "to come"}}
+	c := e.body.newMirrorBody()
+	c.enqueue(make([]byte, maxMirrorBacklog-1))
+	if c.enqueue([]byte("x")); c.ctx.Err() != nil || e.env.Budget.Held() != maxMirrorBacklog {
 		t.Errorf("as far as it may: %v, holds %d", c.ctx.Err(), e.env.Budget.Held())
 	}
-	if c.put([]byte("x")); c.ctx.Err() == nil {
+	if c.enqueue([]byte("x")); c.ctx.Err() == nil {
 		t.Error("it may fall further behind")
 	}
-	c.leave()
-	if c.put([]byte("x")); e.env.Budget.Held() != 0 {
+	c.release()
+	if c.enqueue([]byte("x")); e.env.Budget.Held() != 0 {
 		t.Errorf("it holds %d bytes after its end", e.env.Budget.Held())
 	}
 }

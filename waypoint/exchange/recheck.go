@@ -23,27 +23,27 @@ import (
 // recheckState is the state of a request that only a recheck reads. It is
 // allocated separately to keep the exchange's hot fields in few cache lines.
 type recheckState struct {
-	chains    Chains       // nil if the request is never rechecked
-	shared    *filter.Conn // the connection that exchange.own is a copy of
-	snapshots recheck.Snapshots
+	chains     ChainResolver // nil if the request is never rechecked
+	sharedConn *filter.Conn  // the connection that exchange.own is a copy of
+	snapshots  recheck.Snapshots
 	// responding is set just before the headers of a response with a body are
 	// sent to the client.
 	responding atomic.Bool
 
 	// The following fields are guarded by deadlines.mu.
 
-	checked *compiled.Chain // the chain that result applies to
-	result  recheck.Result
-	denial  *filter.Denial // the latest denial, for the response and the log
-	drain   recheck.Timer
+	checkedChain *compiled.Chain // the chain that result applies to
+	result       recheck.Result
+	denial       *filter.Denial // the latest denial, for the response and the log
+	drainTimer   recheck.Timer
 }
 
 // Recheck applies the active configuration to all requests that have an
 // upstream stream. Other requests recheck themselves before their next attempt.
 // Recheck does not wait for the network.
 func (env *Env) Recheck() {
-	for _, e := range env.exchanges.all() {
-		if generation, chains := e.pin(); chains != nil {
+	for _, e := range env.pool.listLive() {
+		if generation, chains := e.pinRequest(); chains != nil {
 			chain, tunnel := chains.Current()
 			e.recheck(generation, chain, tunnel, true)
 		}
@@ -52,23 +52,23 @@ func (env *Env) Recheck() {
 
 // pin returns the generation and the chains of the request that is using e. The
 // chains are nil if no request with an upstream stream is using it.
-func (e *exchange) pin() (generation uint64, chains Chains) {
+func (e *exchange) pinRequest() (generation uint64, chains ChainResolver) {
 	d := &e.deadlines
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.up == nil || e.chains == nil {
+	if d.upstream == nil || e.chains == nil {
 		return 0, nil
 	}
-	d.timed = true // The next request that uses e gets a new generation.
+	d.hasTimers = true // The next request that uses e gets a new generation.
 	return d.generation, e.chains
 }
 
 // recheckBeforeAttempt applies a push that happened while the request had no
 // upstream stream. It returns the ending of a request that must not be sent.
-func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *ending {
-	generation, _ := e.pin()
+func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *endReason {
+	generation, _ := e.pinRequest()
 	e.recheck(generation, chain, tunnel, e.wasSent())
-	return e.timedOut()
+	return e.expiredReason()
 }
 
 // wasSent reports whether an attempt has sent the request upstream.
@@ -80,13 +80,13 @@ func (e *exchange) wasSent() bool { return e.rec.UpstreamWireBytesSent > 0 }
 func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
-	if d.up == nil || d.generation != generation {
+	if d.upstream == nil || d.generation != generation {
 		d.mu.Unlock()
 		return
 	}
 	result := tunnel.Or(e.resultLocked(chain))
 	resetNow := result.Action == recheck.Deny && (!sent || e.snapshots.IsUpgrade() || e.responding.Load())
-	if !e.lease.Way().Holds() {
+	if !e.lease.DialGeneration().AllowsLongLived() {
 		// The upstream now requires stricter TLS than this connection has.
 		result = result.Or(recheck.Result{Action: recheck.Drain})
 		resetNow = resetNow || e.snapshots.IsUpgrade()
@@ -94,25 +94,25 @@ func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel rech
 	e.denial = result.Denial
 	switch {
 	case resetNow:
-		d.passed = withdrawn
-		d.endWait() // It unlocks d.mu.
+		d.expired = configChanged
+		d.abortAndUnlock() // It unlocks d.mu.
 		return
 	case result.Action == recheck.Keep:
-		e.drain.Stop()
+		e.drainTimer.Stop()
 	default:
-		e.drain.Start(e.env.DrainTime, func() { d.expire(generation, withdrawn) })
+		e.drainTimer.Start(e.env.DrainTime, func() { d.expire(generation, configChanged) })
 	}
 	d.mu.Unlock()
 }
 
 // resultLocked compares chain with the one that admitted the request.
 func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
-	if chain == nil || chain.HTTP == nil || chain.Refused != nil {
+	if chain == nil || chain.HTTP == nil || chain.ConfigErr != nil {
 		return recheck.Result{Action: recheck.Drain}
 	}
-	if chain != e.checked {
-		e.checked = chain
-		e.result = recheck.Request(e.http.Plan, chain.HTTP.Plan, &e.snapshots, recheck.Fixed{
+	if chain != e.checkedChain {
+		e.checkedChain = chain
+		e.result = recheck.Request(e.http.RecheckPlan, chain.HTTP.RecheckPlan, &e.snapshots, recheck.FixedAttributes{
 			Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
 			Claimed: e.x.Claimed, IgnorePathParameters: e.x.IgnorePathParameters,
 		})
@@ -122,35 +122,35 @@ func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
 
 // noteWithdrawn records why a push ended the request. It returns the denial, or
 // nil if no policy denied the request.
-func (e *exchange) noteWithdrawn() *filter.Denial {
+func (e *exchange) recordConfigChange() *filter.Denial {
 	e.deadlines.mu.Lock()
 	denial := e.denial
 	e.deadlines.mu.Unlock()
 	if denial == nil {
-		e.note(withdrawn.flag, withdrawn.details)
-		t := e.more()
-		t.cause, t.timeout = withdrawn.cause, withdrawn
+		e.recordOutcome(configChanged.flag, configChanged.details)
+		t := e.ensureCold()
+		t.cause, t.expiredTimeout = configChanged.cause, configChanged
 		return nil
 	}
-	e.note(denial.Flag, denial.Details)
+	e.recordOutcome(denial.Flag, denial.Details)
 	e.rec.Authz = denial.Authz
 	return denial
 }
 
 // withdraw ends a request that a push stopped before its response began.
-func (e *exchange) withdraw() {
-	if denial := e.noteWithdrawn(); denial != nil && !e.wasSent() {
-		e.reply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details})
+func (e *exchange) abortForConfigChange() {
+	if denial := e.recordConfigChange(); denial != nil && !e.wasSent() {
+		e.sendLocalReply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details})
 		return
 	}
-	e.down.Reset(message.InternalError)
+	e.downstream.Reset(message.InternalError)
 }
 
 // An Admission holds what a tunnel needs to recheck the CONNECT request that
 // opened it. It is not safe for concurrent use.
 type Admission struct {
 	// Chains finds the chain that would serve the CONNECT request now.
-	Chains Chains
+	Chains ChainResolver
 	// Conn is the HBONE connection. Other tunnels may share it.
 	Conn *filter.Conn
 	// NetworkPlan describes the network filters that Conn has passed.
@@ -165,16 +165,16 @@ type Admission struct {
 func (e *exchange) admission() *Admission {
 	a := &Admission{
 		Chains: e.chains, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
-		plan: e.http.Plan, snapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.snapshots),
+		plan: e.http.RecheckPlan, snapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.snapshots),
 	}
-	if a.Conn == &e.own {
-		a.Conn = e.shared
+	if a.Conn == &e.connCopy {
+		a.Conn = e.sharedConn
 	}
 	return a
 }
 
 // Recheck compares the HTTP filters of h with those that admitted the CONNECT
 // request.
-func (a *Admission) Recheck(h *compiled.HTTP) recheck.Result {
-	return recheck.Request(a.plan, h.Plan, a.snapshots, recheck.Fixed{Conn: a.Conn})
+func (a *Admission) Recheck(h *compiled.HTTPManager) recheck.Result {
+	return recheck.Request(a.plan, h.RecheckPlan, a.snapshots, recheck.FixedAttributes{Conn: a.Conn})
 }

@@ -18,22 +18,22 @@ import (
 // addFilter appends the test filter that spec describes to h and to its plan.
 // "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps" are
 // passive, and all other filters are guards.
-func addFilter(h *compiled.HTTP, spec string) {
-	if h.Plan == nil {
-		h.Plan = new(recheck.Plan)
+func addFilter(h *compiled.HTTPManager, spec string) {
+	if h.RecheckPlan == nil {
+		h.RecheckPlan = new(recheck.Plan)
 	}
 	sum := sha256.Sum256([]byte(spec))
 	key := recheck.Key(sum[:])
 	switch name, value, _ := strings.Cut(spec, " "); name {
 	case "policy":
-		h.Plan.AddPolicy(key, headerPolicy(value))
+		h.RecheckPlan.AddPolicy(key, headerPolicy(value))
 		h.Filters = append(h.Filters, compiled.NewFilter(headerPolicy(value)))
 	case "limits", "sleeps":
 		h.Filters = append(h.Filters, filterNamed(spec))
 	default:
 		f := filterNamed(spec)
-		f.Stage = true
-		h.Plan.AddGuard(key)
+		f.IsRecheckStage = true
+		h.RecheckPlan.AddGuard(key)
 		h.Filters = append(h.Filters, f)
 	}
 }
@@ -60,21 +60,21 @@ func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial
 }
 
 // idleStream is a stream that records how it is reset.
-type idleStream struct {
+type stubStream struct {
 	message.Stream
 	version message.Version
 	resets  *[]message.ResetCode
 }
 
-func (s idleStream) Version() message.Version          { return s.version }
-func (idleStream) Trailer() *header.Fields             { return nil }
-func (idleStream) WriteHead(*message.Head, bool) error { return nil }
-func (idleStream) Flush() error                        { return nil }
-func (idleStream) Read([]byte) (int, error)            { return 0, io.EOF }
-func (idleStream) Buffered() (int, bool)               { return 0, true }
-func (idleStream) OnReset(func(*message.ResetError))   {}
+func (s stubStream) Version() message.Version          { return s.version }
+func (stubStream) Trailer() *header.Fields             { return nil }
+func (stubStream) WriteHead(*message.Head, bool) error { return nil }
+func (stubStream) Flush() error                        { return nil }
+func (stubStream) Read([]byte) (int, error)            { return 0, io.EOF }
+func (stubStream) Buffered() (int, bool)               { return 0, true }
+func (stubStream) OnReset(func(*message.ResetError))   {}
 
-func (s idleStream) Reset(code message.ResetCode) {
+func (s stubStream) Reset(code message.ResetCode) {
 	if s.resets != nil {
 		*s.resets = append(*s.resets, code)
 	}
@@ -96,23 +96,23 @@ func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
 		var resets []message.ResetCode
 		e := newExchange()
 		if e.generation = c.generation; c.hasUpstream {
-			e.up = idleStream{resets: &resets}
+			e.upstream = stubStream{resets: &resets}
 		}
 		e.recheck(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
-		if (e.timedOut() == withdrawn) != c.wantReset || slices.Contains(resets, message.Cancel) != c.wantReset {
-			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.timedOut(), resets, c.wantReset)
+		if (e.expiredReason() == configChanged) != c.wantReset || slices.Contains(resets, message.Cancel) != c.wantReset {
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.expiredReason(), resets, c.wantReset)
 		}
 	}
 }
 
-func TestPin(t *testing.T) {
+func TestPinRequestNeedsUpstream(t *testing.T) {
 	e := newExchange()
-	e.chains, e.generation = newWorld(t), 5
-	if _, chains := e.pin(); chains != nil || e.timed {
+	e.chains, e.generation = newTestEnv(t), 5
+	if _, chains := e.pinRequest(); chains != nil || e.hasTimers {
 		t.Error("a request without an upstream stream was pinned")
 	}
-	e.up = idleStream{}
-	if generation, chains := e.pin(); generation != 5 || chains == nil {
+	e.upstream = stubStream{}
+	if generation, chains := e.pinRequest(); generation != 5 || chains == nil {
 		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
 	}
 	if e.deadlines.release(); e.generation == 5 {

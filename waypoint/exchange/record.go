@@ -21,48 +21,48 @@ import (
 func (e *exchange) recordRequest() {
 	r, conn := &e.rec, e.x.Conn // field by field: release has emptied the Record, and it is too large to be copied
 	r.Start = e.start
-	r.Protocol = telemetry.Protocol(e.down.Version().String())
+	r.Protocol = telemetry.Protocol(e.downstream.Version().String())
 	r.GRPC = e.grpc
-	r.RequestHeaders = (*joined)(&e.req)
-	conn.Describe(r)
+	r.RequestHeaders = (*joinedHeaders)(&e.req)
+	conn.FillRecord(r)
 	r.FilterChain = e.chain.Name
-	r.Wanted = e.http.Wanted
-	conn.TakeOpened(r)
-	r.Metadata = (*metadata)(e)
-	r.FilterState = (*state)(e)
-	r.WireBytesReceived, r.HeaderBytesReceived = receivedSize(&e.req, e.down.Version())
+	r.Wanted = e.http.LogDetails
+	conn.RecordTunnelStart(r)
+	r.Metadata = (*logMetadata)(e)
+	r.FilterState = (*logFilterState)(e)
+	r.WireBytesReceived, r.HeaderBytesReceived = receivedHeaderSize(&e.req, e.downstream.Version())
 	if e.noBody {
 		r.Timing.DownstreamLastRx = telemetry.At(0)
 	}
 }
 
 // noteAnswer notes when the endpoint's answer came and what its head took.
-func (e *exchange) noteAnswer(h *message.Head, since time.Duration, end bool) {
+func (e *exchange) recordResponseHeaders(h *message.Head, since time.Duration, end bool) {
 	r := &e.rec
 	r.Timing.UpstreamFirstRx = telemetry.At(since)
 	if end {
 		r.Timing.UpstreamLastRx = r.Timing.UpstreamFirstRx
 	}
-	wire, head := receivedSize(h, e.lease.Stream.Version())
+	wire, head := receivedHeaderSize(h, e.lease.Stream.Version())
 	r.UpstreamWireBytesReceived += wire
 	r.UpstreamHeaderBytesReceived += head
 }
 
 // noteEnd notes that all of the endpoint's answer has come, with its trailers; nil: there are none.
-func (e *exchange) noteEnd(trailer *header.Fields) {
+func (e *exchange) recordResponseEnd(trailer *header.Fields) {
 	e.rec.Timing.UpstreamLastRx = telemetry.At(e.elapsed())
 	if trailer == nil {
 		return
 	}
-	e.noteGRPC(trailer)
+	e.recordGRPCStatus(trailer)
 	if !e.loadNoted {
-		e.lease.Host.NoteLoad(trailer)
+		e.lease.Host.RecordLoadReport(trailer)
 	}
-	e.rec.UpstreamHeaderBytesReceived += fieldSize(trailer)
+	e.rec.UpstreamHeaderBytesReceived += namesAndValuesSize(trailer)
 }
 
 // noteGRPC notes the status of a gRPC answer, from its head or its trailers.
-func (e *exchange) noteGRPC(f *header.Fields) {
+func (e *exchange) recordGRPCStatus(f *header.Fields) {
 	if !e.rec.GRPC || !f.Has(header.GRPCStatus) {
 		return
 	}
@@ -82,22 +82,22 @@ func (e *exchange) noteGRPC(f *header.Fields) {
 // finish completes the record and hands it to the filters that report, to the access logs and to the span.
 func (e *exchange) finish() {
 	r := &e.rec
-	if e.body.detour != nil {
-		e.body.endDetour()
+	if e.body.detached != nil {
+		e.body.closeDetached()
 	}
-	if e.clientGone() && !e.ended {
-		e.left()
+	if e.hasClientAborted() && !e.responseComplete {
+		e.recordDownstreamReset()
 	}
-	if !e.forwarding && (r.ResponseCode != 0 || e.clientGone()) && e.chain.Refused == nil {
+	if !e.forwarding && (r.ResponseCode != 0 || e.hasClientAborted()) && e.chain.ConfigErr == nil {
 		// Answered by a filter, or given up before one did. Envoy has routed by then, so route, cluster and service are in its records of denied requests.
-		e.destinationOf(e.match())
+		e.recordDestination(e.matchRoute())
 	}
-	took := cmp.Or(e.answered, time.Since(r.Start))
-	r.Duration = telemetry.Took(took)
-	if e.headSent {
-		r.Timing.DownstreamLastTx = telemetry.At(took)
+	duration := cmp.Or(e.responseDuration, time.Since(r.Start))
+	r.Duration = telemetry.Took(duration)
+	if e.headersSent {
+		r.Timing.DownstreamLastTx = telemetry.At(duration)
 	}
-	if sent := e.sentAfter(); sent > 0 { // the client's body ends as the endpoint's does: it is passed on at once
+	if sent := e.requestDuration(); sent > 0 { // the client's body ends as the endpoint's does: it is passed on at once
 		if r.Timing.UpstreamFirstTx != 0 { // else there was nobody to send it to
 			r.Timing.UpstreamLastTx = telemetry.At(sent)
 		}
@@ -106,15 +106,15 @@ func (e *exchange) finish() {
 		}
 	}
 	if r.UpstreamWireBytesSent > 0 {
-		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.body.changed)
+		r.UpstreamWireBytesSent += uint64(int64(r.BytesReceived) + e.body.sizeDelta)
 	}
 	r.Method, r.Scheme, r.Authority, r.Path = e.req.Method, e.req.Scheme, e.req.Authority, e.req.Path
 	r.WireBytesReceived += r.BytesReceived
 	r.WireBytesSent += r.BytesSent
-	if e.failed() {
+	if e.hasFailed() {
 		e.diagnose()
 	} else if diagnosis.IsAmbiguousStatus(r.ResponseCode) && r.FromApplication() {
-		e.env.Failures.NoteApplicationResponse(&diagnosis.Case{Record: r, Route: e.route, Cluster: e.cluster})
+		e.env.FailureLog.NoteApplicationResponse(&diagnosis.Case{Record: r, Route: e.route, Cluster: e.cluster})
 	}
 	// All of them: a filter that reports (istio.stats) counts requests that an earlier filter has answered, too.
 	for i := range e.http.Filters {
@@ -122,13 +122,13 @@ func (e *exchange) finish() {
 			f.Finish(&e.x)
 		}
 	}
-	for _, l := range e.http.Logs {
+	for _, l := range e.http.AccessLogs {
 		l.Log(r)
 	}
 	if r.Method != http.MethodConnect {
 		e.env.History.Observe(&e.chain.History, r)
-		if e.env.Routes.On() {
-			e.env.Routes.Observe(r)
+		if e.env.RouteMetrics.On() {
+			e.env.RouteMetrics.Observe(r)
 		}
 		e.env.Tap.Observe(r)
 	}
@@ -142,8 +142,8 @@ func (e *exchange) finish() {
 }
 
 // receivedSize is sentSize of a head that came: of its fields Envoy counts one byte of each line end only.
-func receivedSize(h *message.Head, v message.Version) (all, fields uint64) {
-	all, fields = sentSize(h, v)
+func receivedHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
+	all, fields = sentHeaderSize(h, v)
 	if v != message.HTTP2 {
 		fields -= uint64(h.Fields.Len())
 		if h.Authority != "" {
@@ -155,9 +155,9 @@ func receivedSize(h *message.Head, v message.Version) (all, fields uint64) {
 
 // sentSize is what a head took on the wire, and what its fields did of it. In HTTP/2 it is names and values, pseudo-headers included:
 // HPACK makes that smaller, which Envoy counts for all but its decompressed sizes.
-func sentSize(h *message.Head, v message.Version) (all, fields uint64) {
+func sentHeaderSize(h *message.Head, v message.Version) (all, fields uint64) {
 	if v == message.HTTP2 {
-		n := fieldSize(&h.Fields)
+		n := namesAndValuesSize(&h.Fields)
 		for _, pseudo := range [...][2]string{{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme}} {
 			if pseudo[1] != "" {
 				n += uint64(len(pseudo[0]) + len(pseudo[1]))
@@ -185,7 +185,7 @@ func sentSize(h *message.Head, v message.Version) (all, fields uint64) {
 }
 
 // fieldSize is telemetry.HeaderSize for those who are asked at each request: it calls nobody back, and so allocates nothing.
-func fieldSize(f *header.Fields) uint64 {
+func namesAndValuesSize(f *header.Fields) uint64 {
 	n := 0
 	for i := range f.All() {
 		l := f.At(i)
@@ -195,14 +195,14 @@ func fieldSize(f *header.Fields) uint64 {
 }
 
 // failed tells whether there is something to diagnose.
-func (e *exchange) failed() bool {
-	return e.rare != nil && e.rare.status != 0 || !e.ended || e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
+func (e *exchange) hasFailed() bool {
+	return e.cold != nil && e.cold.status != 0 || !e.responseComplete || e.rec.ResponseCode >= http.StatusInternalServerError || e.rec.GRPCStatus > 1
 }
 
 // metadata is what %METADATA(…)% and %DYNAMIC_METADATA(…)% see of an exchange.
-type metadata exchange
+type logMetadata exchange
 
-func (m *metadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
+func (m *logMetadata) Lookup(source telemetry.MetadataSource, namespace string, path []string) *structpb.Value {
 	var from *corev3.Metadata
 	switch source {
 	case telemetry.MetadataRequest:
@@ -212,8 +212,8 @@ func (m *metadata) Lookup(source telemetry.MetadataSource, namespace string, pat
 			from = m.route.Metadata
 		}
 	case telemetry.MetadataVirtualHost:
-		if m.route != nil && m.route.Host != nil {
-			from = m.route.Host.Metadata
+		if m.route != nil && m.route.VirtualHost != nil {
+			from = m.route.VirtualHost.Metadata
 		}
 	case telemetry.MetadataCluster:
 		if m.cluster != nil {
@@ -232,17 +232,17 @@ func (m *metadata) Lookup(source telemetry.MetadataSource, namespace string, pat
 }
 
 // Namespaces implements telemetry.MetadataNamespaces.
-func (m *metadata) Namespaces(yield func(string, *structpb.Struct) bool) {
+func (m *logMetadata) Namespaces(yield func(string, *structpb.Struct) bool) {
 	m.x.Metadata.Namespaces(yield)
 }
 
 // joined is a head as telemetry sees it: several lines of one name are one value, as in Envoy's expressions and filters of logs.
-type joined message.Head
+type joinedHeaders message.Head
 
-func (j *joined) Get(name string) (string, bool) { return (*message.Head)(j).Joined(name) }
+func (j *joinedHeaders) Get(name string) (string, bool) { return (*message.Head)(j).Joined(name) }
 
 // First implements telemetry.FirstLine.
-func (j *joined) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
+func (j *joinedHeaders) First(name string) (string, bool) { return (*message.Head)(j).Nth(name, 0) }
 
 // FindHeader is format.Options.Find for the heads that records of this package have: a name that is well known is looked up once and
 // not for each line of a log.
@@ -253,7 +253,7 @@ func FindHeader(name string) func(telemetry.Headers) (string, bool) {
 		return nil
 	}
 	return func(h telemetry.Headers) (string, bool) {
-		if j, ours := h.(*joined); ours {
+		if j, ok := h.(*joinedHeaders); ok {
 			return j.Fields.First(id)
 		}
 		return telemetry.First(h, name)
@@ -261,7 +261,7 @@ func FindHeader(name string) func(telemetry.Headers) (string, bool) {
 }
 
 // Lines implements telemetry.HeaderLines: pseudo-headers first.
-func (j *joined) Lines(yield func(name, value string) bool) {
+func (j *joinedHeaders) Lines(yield func(name, value string) bool) {
 	pseudo := [...][2]string{{":authority", j.Authority}, {":path", j.Path}, {":method", j.Method}, {":scheme", j.Scheme}, {":status", ""}}
 	if j.Status != 0 {
 		pseudo[4][1] = strconv.Itoa(j.Status)
@@ -275,28 +275,28 @@ func (j *joined) Lines(yield func(name, value string) bool) {
 }
 
 // state is what %FILTER_STATE(…)% sees of an exchange.
-type state exchange
+type logFilterState exchange
 
-func (s *state) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
-func (s *state) Field(string, string) (string, bool) { return "", false }
+func (s *logFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
+func (s *logFilterState) Field(string, string) (string, bool) { return "", false }
 
 // tracingHeaders say something of tracing in a request.
-var tracingHeaders = header.SetOf(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID, header.XB3SpanID,
+var tracingHeaderSet = header.NewIDSet(header.XEnvoyForceTrace, header.XClientTraceID, header.B3, header.XB3TraceID, header.XB3SpanID,
 	header.XB3ParentSpanID, header.XB3Sampled, header.XB3Flags, header.Traceparent, header.Tracestate)
 
 // startSpan decides about the trace, writes the decision into the request id, and begins the span.
 func (e *exchange) startSpan() {
 	t := e.http.Tracer
 	id := e.req.Fields.Value(header.XRequestID)
-	var said telemetry.Headers // nil: nothing about tracing. One look at the lines instead of one for each of ten names
-	if e.req.Fields.HasAny(tracingHeaders) {
-		said = (*carrier)(&e.req)
+	var incoming telemetry.Headers // nil: nothing about tracing. One look at the lines instead of one for each of ten names
+	if e.req.Fields.HasAny(tracingHeaderSet) {
+		incoming = (*traceCarrier)(&e.req)
 	}
-	marked, reason := t.Decide(said, id)
+	marked, reason := t.Decide(incoming, id)
 	if marked != id && id != "" {
 		e.req.Fields.Set(header.XRequestID, marked)
 	}
-	e.span = t.Start(said, reason)
+	e.span = t.Start(incoming, reason)
 	e.rec.TraceID, e.rec.SpanID = e.span.TraceID(), e.span.SpanID()
 	if e.span.Sampled() {
 		e.rec.Sampled = true
@@ -305,20 +305,20 @@ func (e *exchange) startSpan() {
 }
 
 // carrier is a request's head as the tracer writes to it.
-type carrier message.Head
+type traceCarrier message.Head
 
 // Get is the first line of that name, as it is Envoy's; a tracestate is one list, on however many lines.
-func (c *carrier) Get(name string) (string, bool) {
+func (c *traceCarrier) Get(name string) (string, bool) {
 	if name == "tracestate" {
-		return (*joined)(c).Get(name)
+		return (*joinedHeaders)(c).Get(name)
 	}
 	return (*message.Head)(c).Get(name)
 }
 
-func (c *carrier) Set(h tracing.Header, value string) { c.Fields.Set(traceHeaders[h], value) }
-func (c *carrier) Del(h tracing.Header)               { c.Fields.Del(traceHeaders[h]) }
+func (c *traceCarrier) Set(h tracing.Header, value string) { c.Fields.Set(traceHeaderIDs[h], value) }
+func (c *traceCarrier) Del(h tracing.Header)               { c.Fields.Del(traceHeaderIDs[h]) }
 
-var traceHeaders = [...]header.ID{
+var traceHeaderIDs = [...]header.ID{
 	tracing.B3: header.B3, tracing.B3TraceID: header.XB3TraceID, tracing.B3SpanID: header.XB3SpanID, tracing.B3ParentSpanID: header.XB3ParentSpanID,
 	tracing.B3Sampled: header.XB3Sampled, tracing.Traceparent: header.Traceparent, tracing.Tracestate: header.Tracestate,
 }

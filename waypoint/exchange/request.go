@@ -18,18 +18,18 @@ import (
 )
 
 // prepare makes the head what filters, routes and the backend see; false: the request has been answered.
-func (e *exchange) prepare() bool {
-	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkNames() || !e.normalisePath() {
+func (e *exchange) prepareRequest() bool {
+	if !e.checkTarget() || (e.http.RejectUnderscores || e.http.DropUnderscores) && !e.checkUnderscores() || !e.normalizePath() {
 		return false
 	}
-	e.sanitise()
-	if !e.findClient() || !e.checkUpgrade() { // may route the request, so not before path and headers are what policy will see
+	e.sanitizeHeaders()
+	if !e.resolveClientAddress() || !e.checkUpgrade() { // may route the request, so not before path and headers are what policy will see
 		return false
 	}
 	if !e.http.Proxy100Continue { // istiod sets it, and leaves the answer to the backend
 		e.sendContinue()
 	}
-	e.identify()
+	e.assignRequestID()
 	return true
 }
 
@@ -42,12 +42,12 @@ func (e *exchange) sendContinue() {
 	h.Fields.Del(header.Expect)
 	interim := message.Head{Status: http.StatusContinue}
 	if e.writeHead(&interim, false) == nil {
-		_ = e.down.Flush() // a client that has gone shows when its body is read
+		_ = e.downstream.Flush() // a client that has gone shows when its body is read
 	}
 }
 
 // normaliseHost takes off the authority what the manager says: a dot at the end of the name, and the port. CONNECT keeps its port, which says where to.
-func (e *exchange) normaliseHost() {
+func (e *exchange) normalizeHost() {
 	h := &e.req
 	if !e.http.StripAnyPort && !e.http.StripMatchingPort && !e.http.StripHostDot || h.Method == http.MethodConnect {
 		return
@@ -70,18 +70,18 @@ func (e *exchange) normaliseHost() {
 // checkTarget refuses what has no authority, or a path that is not one.
 func (e *exchange) checkTarget() bool {
 	h := &e.req
-	e.normaliseHost()
+	e.normalizeHost()
 	switch {
 	case h.Authority == "":
-		e.reply(noHost.reply())
+		e.sendLocalReply(missingHost.reply())
 	case h.Method == http.MethodConnect:
 		return true // where it leads is for dispatch to say
 	case !h1.ValidAuthority(h.Authority): // HTTP/1.1 has refused it already; HTTP/2 knows no such rule
-		e.reply(badAuthority.reply())
+		e.sendLocalReply(badAuthority.reply())
 	case h.Path == "":
-		e.reply(noPath.reply())
+		e.sendLocalReply(missingPath.reply())
 	case h.Path[0] != '/': // OPTIONS * is among them, as in Envoy
-		e.reply(relativePath.reply())
+		e.sendLocalReply(relativePath.reply())
 	default:
 		return true
 	}
@@ -102,15 +102,15 @@ func (e *exchange) checkUpgrade() bool {
 			return true
 		}
 	}
-	if r := e.match(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
+	if r := e.matchRoute(); r != nil && r.Forward != nil && r.Forward.Upgrades[strings.ToLower(token)] {
 		return true // the route allows it
 	}
-	e.reply(upgradeRefused.because(token))
+	e.sendLocalReply(upgradeRejected.replyWithReason(token))
 	return false
 }
 
 // upgradeDenied tells whether the route forbids an upgrade that the manager allows.
-func (e *exchange) upgradeDenied(f *route.Forward) bool {
+func (e *exchange) routeForbidsUpgrade(f *route.Forward) bool {
 	if e.req.Upgrade == "" {
 		return false
 	}
@@ -119,7 +119,7 @@ func (e *exchange) upgradeDenied(f *route.Forward) bool {
 }
 
 // normalisePath strips the fragment, which policy and backend could read differently, and normalises as the manager says.
-func (e *exchange) normalisePath() bool {
+func (e *exchange) normalizePath() bool {
 	h := &e.req
 	if h.Path == "" {
 		return true
@@ -131,12 +131,12 @@ func (e *exchange) normalisePath() bool {
 	})
 	switch {
 	case !ok, unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
-		e.reply(badPath.reply())
+		e.sendLocalReply(badPath.reply())
 		return false
 	case unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
-		r := escapedPath.reply()
+		r := escapedSlashRedirect.reply()
 		r.Headers = []string{"location", path}
-		e.reply(r)
+		e.sendLocalReply(r)
 		return false
 	}
 	h.Path = path
@@ -148,7 +148,7 @@ func (e *exchange) normalisePath() bool {
 // Those of the first group a backend takes for a proxy's word. Envoy passes a client's on when use_remote_address is false; ours drops
 // them. Those of the second tell the router about timeouts, retries and tracing. Envoy drops them from requests that are not internal,
 // and without internal_address_config none is: a client can't make the waypoint try again, wait longer or trace.
-var dropped = header.SetOf(
+var internalHeaders = header.NewIDSet(
 	header.XEnvoyPeerMetadata, header.XEnvoyPeerMetadataID,
 	header.XEnvoyOriginalPath, header.XEnvoyOriginalHost, header.XEnvoyAttemptCount, header.XEnvoyInternal,
 	header.XEnvoyExpectedRqTimeoutMs, header.XEnvoyDecoratorOperation,
@@ -158,25 +158,25 @@ var dropped = header.SetOf(
 )
 
 // droppedNames are the rest of the second group, which nothing here reads.
-var droppedNames = [...]string{
+var internalHeaderNames = [...]string{
 	"x-envoy-retriable-header-names", "x-envoy-retriable-status-codes", "x-envoy-hedge-on-per-try-timeout", "x-envoy-ip-tags",
 	"x-envoy-original-url", "x-envoy-upstream-alt-stat-name", "x-envoy-upstream-rq-timeout-alt-response",
 }
 
 // droppedAtEdge say which service asks; with use_remote_address none of the mesh does.
-var droppedAtEdge = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
+var meshOnlyHeaderNames = [...]string{"x-envoy-downstream-service-cluster", "x-envoy-downstream-service-node"}
 
 // sanitise drops what a client may not say, and adds what the backend may expect.
-func (e *exchange) sanitise() {
+func (e *exchange) sanitizeHeaders() {
 	h := &e.req
 	if e.http.Tracer != nil && h.Fields.Has(header.XEnvoyDecoratorOperation) {
 		e.operation = h.Fields.Value(header.XEnvoyDecoratorOperation)
 	}
 	h.Fields.DelFunc(func(f *header.Field) bool {
 		if f.ID == header.Other {
-			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(droppedNames[:], f.Name) || e.http.UseRemoteAddress && slices.Contains(droppedAtEdge[:], f.Name)
+			return strings.HasPrefix(f.Name, "x-envoy-") && slices.Contains(internalHeaderNames[:], f.Name) || e.http.UseRemoteAddress && slices.Contains(meshOnlyHeaderNames[:], f.Name)
 		}
-		return dropped.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.keepsClientCert()
+		return internalHeaders.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.keepsClientCert()
 	})
 	if routes := e.http.Routes; routes != nil {
 		for _, name := range routes.InternalOnlyHeaders {
@@ -213,14 +213,14 @@ func (e *exchange) keepsClientCert() bool {
 }
 
 // identify gives the request its id and begins its span.
-func (e *exchange) identify() {
+func (e *exchange) assignRequestID() {
 	h := &e.req
 	if h.Method == http.MethodConnect && h.Upgrade == "" && e.http.Tracer == nil {
 		return // the CONNECT ends here: nobody would see an id
 	}
 	replace := e.http.UseRemoteAddress && !e.http.PreserveRequestID // whoever asks is outside of the mesh
 	if e.http.GenerateRequestID && (replace || h.Fields.Value(header.XRequestID) == "") {
-		h.Fields.Set(header.XRequestID, e.env.RequestID())
+		h.Fields.Set(header.XRequestID, e.env.NewRequestID())
 	}
 	if e.http.Tracer != nil {
 		e.startSpan()
@@ -240,45 +240,45 @@ func (e *exchange) identify() {
 // If there is no such address, the client is the peer. For a CONNECT request it
 // always is, because ipBlocks match that address. If [Env.Gateways] is set, the
 // headers of other peers are not trusted, although DENY policies still see them.
-func (e *exchange) findClient() bool {
+func (e *exchange) resolveClientAddress() bool {
 	if e.req.Method == http.MethodConnect {
 		return true
 	}
 	r, fields, hops := &e.rec, &e.req.Fields, int(e.http.XFFTrustedHops)
-	believed := e.env.Gateways.Include(r.PeerPrincipal)
-	if !believed {
+	trusted := e.env.TrustedGateways.Matches(r.PeerPrincipal)
+	if !trusted {
 		fields.Del(header.XEnvoyExternalAddress)
 	}
 	if e.http.UseRemoteAddress {
 		hops-- // the peer is the last of them
 	}
-	client, ok := forwardedFor(fields, hops)
+	client, ok := addressFromXFF(fields, hops)
 	if len(e.http.AddressDetectors) > 0 {
 		var status int
 		if client, status = e.detectClient(); status != 0 {
 			rejection := noClientIP.reply()
 			rejection.Status = status
-			e.reply(rejection)
+			e.sendLocalReply(rejection)
 			return false
 		}
 		ok = client.IsValid()
 	}
-	if ok && believed {
+	if ok && trusted {
 		r.DownstreamRemote, r.DownstreamDirectRemote = netip.AddrPortFrom(client, 0), e.x.Conn.Remote
 	} else if ok {
 		e.x.Claimed = client
 	}
 	if e.http.UseRemoteAddress {
-		e.tellClient()
+		e.setForwardedHeaders()
 	}
 	return true
 }
 
 // tellClient tells the backend who the client is, as a proxy at the edge of a mesh does.
-func (e *exchange) tellClient() {
+func (e *exchange) setForwardedHeaders() {
 	fields := &e.req.Fields
 	if !e.http.SkipXFFAppend {
-		e.appendPeer()
+		e.appendPeerToXFF()
 	}
 	client := e.rec.DownstreamRemote.Addr()
 	if !e.rec.DownstreamDirectRemote.IsValid() {
@@ -291,17 +291,17 @@ func (e *exchange) tellClient() {
 
 // forwardedFor is the address in x-forwarded-for that has so many others behind it. Several lines are one list. As in Envoy, an address with
 // a port or in brackets is none.
-func forwardedFor(fields *header.Fields, behind int) (netip.Addr, bool) {
-	if behind < 0 || !fields.Has(header.XForwardedFor) {
+func addressFromXFF(fields *header.Fields, skip int) (netip.Addr, bool) {
+	if skip < 0 || !fields.Has(header.XForwardedFor) {
 		return netip.Addr{}, false
 	}
 	list, _ := fields.Joined("x-forwarded-for")
-	for ; behind > 0; behind-- {
+	for ; skip > 0; skip-- {
 		comma := strings.LastIndexByte(list, ',')
 		if comma < 0 {
 			return netip.Addr{}, false
 		}
 		list = list[:comma]
 	}
-	return parseClient(list[strings.LastIndexByte(list, ',')+1:])
+	return parseClientIP(list[strings.LastIndexByte(list, ',')+1:])
 }

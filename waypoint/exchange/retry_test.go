@@ -13,47 +13,47 @@ import (
 )
 
 // istiod's default policy: connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes, without codes.
-const istiodDefault = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
+const istiodDefaultRetryOn = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
-func TestWhichResetsAreTriedAgain(t *testing.T) {
-	any := []*ending{cannotConnect, connectTimeout, refusedStream, remoteReset, localReset, terminated, protocolError, tryTimeout, tryIdle}
-	for on, want := range map[string][]*ending{
-		istiodDefault: {cannotConnect, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any, "reset": any, "retriable-4xx": nil, "": nil,
+func TestRetryOnMatchesResets(t *testing.T) {
+	any := []*endReason{connectFailure, connectTimeout, refusedStream, remoteReset, localReset, connTerminated, protocolError, perTryTimeout, perTryIdleTimeout}
+	for on, want := range map[string][]*endReason{
+		istiodDefaultRetryOn: {connectFailure, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any, "reset": any, "retriable-4xx": nil, "": nil,
 	} {
-		s := &retries{on: route.ParseRetryOn(on), max: 2}
-		for _, k := range endings {
-			if got := s.on&k.retry != 0; got != slices.Contains(want, k) {
-				t.Errorf("%q: %s %s: %v", on, k.details, k.text, got)
+		s := &retryState{retryOn: route.ParseRetryOn(on), maxRetries: 2}
+		for _, k := range allEndReasons {
+			if got := s.retryOn&k.retryOn != 0; got != slices.Contains(want, k) {
+				t.Errorf("%q: %s %s: %v", on, k.details, k.body, got)
 			}
 		}
 	}
 }
 
 // Without any policy only what no endpoint can have acted on is sent again, and once.
-func TestSentAgainWithoutAPolicy(t *testing.T) {
+func TestResendOnceWithoutRetryPolicy(t *testing.T) {
 	for _, c := range []struct {
-		what, method string
-		f            failure
+		name, method string
+		f            attemptFailure
 		want         bool
 	}{
-		{"not sent", "POST", failure{ending: refusedStream, unsent: true}, true},
-		{"refused", "GET", failure{ending: refusedStream}, false},
-		{"a kept connection ended", "GET", failure{ending: terminated, stale: true}, true},
-		{"a kept connection ended", "POST", failure{ending: terminated, stale: true}, false},
+		{"not sent", "POST", attemptFailure{endReason: refusedStream, notSent: true}, true},
+		{"refused", "GET", attemptFailure{endReason: refusedStream}, false},
+		{"a kept connection ended", "GET", attemptFailure{endReason: connTerminated, staleConn: true}, true},
+		{"a kept connection ended", "POST", attemptFailure{endReason: connTerminated, staleConn: true}, false},
 	} {
 		e := &exchange{}
 		e.env, e.body.none, e.req.Method = &Env{}, true, c.method
-		if got := e.again(&c.f); got != c.want {
-			t.Errorf("%s %s: %v", c.method, c.what, got)
+		if got := e.waitForRetry(&c.f); got != c.want {
+			t.Errorf("%s %s: %v", c.method, c.name, got)
 		}
-		if e.again(&c.f) {
-			t.Errorf("%s %s: twice", c.method, c.what)
+		if e.waitForRetry(&c.f) {
+			t.Errorf("%s %s: twice", c.method, c.name)
 		}
 	}
 }
 
-func TestWhichAnswersAreTriedAgain(t *testing.T) {
-	answer := func(status int, fields ...string) *message.Head {
+func TestRetryOnMatchesResponses(t *testing.T) {
+	response := func(status int, fields ...string) *message.Head {
 		h := &message.Head{Status: status}
 		for i := 0; i < len(fields); i += 2 {
 			h.Fields.Append(fields[i], fields[i+1])
@@ -66,65 +66,65 @@ func TestWhichAnswersAreTriedAgain(t *testing.T) {
 		h        *message.Head
 		want     bool
 	}{
-		{istiodDefault, nil, answer(503), false},
-		{istiodDefault, []int{503}, answer(503), true},
-		{istiodDefault, nil, answer(200, "grpc-status", "14"), true},
-		{istiodDefault, nil, answer(200, "grpc-status", "1"), true},
-		{istiodDefault, nil, answer(200, "grpc-status", "4"), false},
-		{istiodDefault, nil, answer(200), false},
-		{"5xx", nil, answer(500), true},
-		{"5xx", nil, answer(499), false},
-		{"5xx", nil, answer(599), true},
-		{"5xx", nil, answer(600), false},
-		{"5xx", nil, answer(409), false},
-		{"gateway-error", nil, answer(503), true},
-		{"gateway-error", nil, answer(504), true},
-		{"gateway-error", nil, answer(505), false},
-		{"reset", []int{503}, answer(503), false},
-		{"gateway-error", nil, answer(500), false},
-		{"gateway-error", nil, answer(502), true},
-		{"retriable-4xx", nil, answer(409), true},
-		{"retriable-4xx", nil, answer(404), false},
-		{"5xx", nil, answer(503, "x-envoy-overloaded", "true"), false},
-		{"5xx", nil, answer(503, "x-envoy-ratelimited", "true"), false},
-		{"envoy-ratelimited", nil, answer(429, "x-envoy-ratelimited", "true"), true},
-		{"deadline-exceeded,resource-exhausted,internal", nil, answer(200, "grpc-status", "8"), true},
-		{"", nil, answer(503), false},
+		{istiodDefaultRetryOn, nil, response(503), false},
+		{istiodDefaultRetryOn, []int{503}, response(503), true},
+		{istiodDefaultRetryOn, nil, response(200, "grpc-status", "14"), true},
+		{istiodDefaultRetryOn, nil, response(200, "grpc-status", "1"), true},
+		{istiodDefaultRetryOn, nil, response(200, "grpc-status", "4"), false},
+		{istiodDefaultRetryOn, nil, response(200), false},
+		{"5xx", nil, response(500), true},
+		{"5xx", nil, response(499), false},
+		{"5xx", nil, response(599), true},
+		{"5xx", nil, response(600), false},
+		{"5xx", nil, response(409), false},
+		{"gateway-error", nil, response(503), true},
+		{"gateway-error", nil, response(504), true},
+		{"gateway-error", nil, response(505), false},
+		{"reset", []int{503}, response(503), false},
+		{"gateway-error", nil, response(500), false},
+		{"gateway-error", nil, response(502), true},
+		{"retriable-4xx", nil, response(409), true},
+		{"retriable-4xx", nil, response(404), false},
+		{"5xx", nil, response(503, "x-envoy-overloaded", "true"), false},
+		{"5xx", nil, response(503, "x-envoy-ratelimited", "true"), false},
+		{"envoy-ratelimited", nil, response(429, "x-envoy-ratelimited", "true"), true},
+		{"deadline-exceeded,resource-exhausted,internal", nil, response(200, "grpc-status", "8"), true},
+		{"", nil, response(503), false},
 	} {
-		s := &retries{on: route.ParseRetryOn(c.on), policy: &route.Retry{Statuses: c.statuses}, max: 2}
-		if got := s.on != 0 && s.wantsAnswer(c.h); got != c.want {
+		s := &retryState{retryOn: route.ParseRetryOn(c.on), policy: &route.RetryPolicy{Statuses: c.statuses}, maxRetries: 2}
+		if got := s.retryOn != 0 && s.isRetriableResponse(c.h); got != c.want {
 			t.Errorf("%q %v: %d %v: %v", c.on, c.statuses, c.h.Status, c.h.Fields.All(), got)
 		}
 	}
 }
 
-func TestTimeouts(t *testing.T) {
+func TestEffectiveTimeouts(t *testing.T) {
 	for _, c := range []struct {
 		name          string
 		f             route.Forward
 		grpc          bool
 		headers       []string
-		whole, perTry time.Duration
+		total, perTry time.Duration
 	}{
 		{"none, istiod's default", route.Forward{}, false, nil, 0, 0},
-		{"the route's", route.Forward{Timeout: 5 * time.Second, Retry: &route.Retry{PerTryTimeout: time.Second}}, false, nil, 5 * time.Second, time.Second},
-		{"a per-try timeout that the whole is shorter than", route.Forward{Timeout: time.Second, Retry: &route.Retry{PerTryTimeout: 2 * time.Second}}, false, nil, time.Second, 0},
-		{"… or as long as", route.Forward{Timeout: time.Second, Retry: &route.Retry{PerTryTimeout: time.Second}}, false, nil, time.Second, 0},
+		{"the route's", route.Forward{Timeout: 5 * time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second}}, false, nil, 5 * time.Second, time.Second},
+		{"a per-try timeout that the whole is shorter than", route.Forward{Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: 2 * time.Second}}, false, nil, time.Second, 0},
+		{"… or as long as", route.Forward{Timeout: time.Second, Retry: &route.RetryPolicy{PerTryTimeout: time.Second}}, false, nil, time.Second, 0},
 		{"the client's", route.Forward{Timeout: 5 * time.Second}, false,
 			[]string{"x-envoy-upstream-rq-timeout-ms", "250", "x-envoy-upstream-rq-per-try-timeout-ms", "100"}, 250 * time.Millisecond, 100 * time.Millisecond},
 		{"nonsense of the client", route.Forward{Timeout: 5 * time.Second}, false, []string{"x-envoy-upstream-rq-timeout-ms", "-1"}, 5 * time.Second, 0},
-		{"grpc-timeout, bounded", route.Forward{GRPCTimeout: true, MaxGRPCTimeout: time.Second}, true, []string{"grpc-timeout", "5S"}, time.Second, 0},
-		{"grpc-timeout, unbounded", route.Forward{GRPCTimeout: true}, true, []string{"grpc-timeout", "5S"}, 5 * time.Second, 0},
-		{"grpc-timeout of a request that is no gRPC", route.Forward{GRPCTimeout: true}, false, []string{"grpc-timeout", "5S"}, 0, 0},
+		{"grpc-timeout, bounded", route.Forward{UseGRPCTimeout: true, MaxGRPCTimeout: time.Second}, true, []string{"grpc-timeout", "5S"}, time.Second, 0},
+		{"grpc-timeout, unbounded", route.Forward{UseGRPCTimeout: true}, true, []string{"grpc-timeout", "5S"}, 5 * time.Second, 0},
+		{"grpc-timeout of a request that is no gRPC", route.Forward{UseGRPCTimeout: true}, false, []string{"grpc-timeout", "5S"}, 0, 0},
 	} {
 		e := &exchange{}
 		e.rec.GRPC = c.grpc
 		for i := 0; i < len(c.headers); i += 2 {
 			e.req.Fields.Append(c.headers[i], c.headers[i+1])
 		}
-		whole, perTry := e.timeouts(&c.f)
-		if whole != c.whole || perTry != c.perTry {
-			t.Errorf("%s: %v %v, want %v %v", c.name, whole, perTry, c.whole, c.perTry)
+		total, perTry := e.effectiveTimeouts(&c.f)
+		if total != c.total || perTry != c.perTry {
+			t.Errorf("%s: %v %v, want %v %v", c.name, total, perTry, c.total, c.perTry)
 		}
 		for _, name := range []string{"x-envoy-upstream-rq-timeout-ms", "x-envoy-upstream-rq-per-try-timeout-ms"} {
 			if _, ok := e.req.Get(name); ok {
@@ -148,10 +148,10 @@ func TestTimeouts(t *testing.T) {
 }
 
 // For gRPC the caller's timeout takes the place of the route's. One that is missing, or none at all, is the longest that the route allows.
-func TestBoundsOfGRPCTimeouts(t *testing.T) {
+func TestGRPCTimeoutIsCappedByRoute(t *testing.T) {
 	for _, c := range []struct {
-		header     string
-		most, want time.Duration
+		header           string
+		maxTimeout, want time.Duration
 	}{
 		{"", 0, 0}, {"", time.Minute, time.Minute}, {"soon", time.Minute, time.Minute}, {"0S", time.Minute, time.Minute}, {"0S", 0, 0},
 		{"1n", time.Minute, 1}, {"10S", time.Minute, 10 * time.Second}, {"12345678u", 0, 12345678 * time.Microsecond},
@@ -160,53 +160,53 @@ func TestBoundsOfGRPCTimeouts(t *testing.T) {
 		e := &exchange{}
 		e.rec.GRPC = true
 		e.req.Fields.Append("grpc-timeout", c.header)
-		if got, _ := e.timeouts(&route.Forward{Timeout: time.Second, GRPCTimeout: true, MaxGRPCTimeout: c.most}); got != c.want {
-			t.Errorf("%q, up to %v: %v, want %v", c.header, c.most, got, c.want)
+		if got, _ := e.effectiveTimeouts(&route.Forward{Timeout: time.Second, UseGRPCTimeout: true, MaxGRPCTimeout: c.maxTimeout}); got != c.want {
+			t.Errorf("%q, up to %v: %v, want %v", c.header, c.maxTimeout, got, c.want)
 		}
 	}
 }
 
 // A header's timeout has 31 bits, and its number of retries 32. What is greater is passed over.
-func TestGreatestNumbersInHeaders(t *testing.T) {
+func TestOversizedHeaderValuesAreIgnored(t *testing.T) {
 	for text, want := range map[string]time.Duration{"2147483647": math.MaxInt32 * time.Millisecond, "2147483648": 0} {
 		e := &exchange{}
 		e.req.Fields.Append("x-envoy-upstream-rq-timeout-ms", text)
-		whole, _ := e.timeouts(&route.Forward{})
+		total, _ := e.effectiveTimeouts(&route.Forward{})
 		e.req.Fields.Append("x-envoy-upstream-rq-per-try-timeout-ms", text)
-		if _, perTry := e.timeouts(&route.Forward{}); whole != want || perTry != want {
-			t.Errorf("%s: %v, and %v for an attempt", text, whole, perTry)
+		if _, perTry := e.effectiveTimeouts(&route.Forward{}); total != want || perTry != want {
+			t.Errorf("%s: %v, and %v for an attempt", text, total, perTry)
 		}
 	}
 	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {
-		s := &retries{}
-		if s.begin(&route.Retry{On: route.Retry5xx, Max: 3}, new(fieldsOf([]string{"x-envoy-max-retries:" + text}))); s.max != want {
-			t.Errorf("%s: %d retries", text, s.max)
+		s := &retryState{}
+		if s.loadPolicy(&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, new(parseFields([]string{"x-envoy-max-retries:" + text}))); s.maxRetries != want {
+			t.Errorf("%s: %d retries", text, s.maxRetries)
 		}
 	}
 }
 
 // The client may ask for retries, and how many; the headers end here.
-func TestRetryHeadersOfTheClient(t *testing.T) {
+func TestRetryHeadersAreAppliedAndRemoved(t *testing.T) {
 	e := &exchange{}
 	e.req.Fields.Append("x-envoy-retry-on", "5xx")
 	e.req.Fields.Append("x-envoy-max-retries", "4")
 	s := &e.retry
-	if s.begin(nil, &e.req.Fields); s.on&route.Retry5xx == 0 || s.max != 4 || e.req.Fields.Len() != 0 {
+	if s.loadPolicy(nil, &e.req.Fields); s.retryOn&route.Retry5xx == 0 || s.maxRetries != 4 || e.req.Fields.Len() != 0 {
 		t.Errorf("%+v, left over: %v", s, e.req.Fields.All())
 	}
 	s.release()
-	if s.begin(nil, &e.req.Fields); s.on != 0 || s.max > 0 {
+	if s.loadPolicy(nil, &e.req.Fields); s.retryOn != 0 || s.maxRetries > 0 {
 		t.Error("nobody asked for retries")
 	}
 }
 
 // The pause before another attempt is anything below a limit that doubles, up to the policy's.
-func TestPausesBeforeOtherAttempts(t *testing.T) {
-	s := &retries{policy: &noPolicy}
+func TestRetryBackoffDoublesUpToMax(t *testing.T) {
+	s := &retryState{policy: &defaultRetryPolicy}
 	for attempt, limit := range map[uint32]time.Duration{0: 25 * time.Millisecond, 1: 50 * time.Millisecond, 3: 200 * time.Millisecond, 4: 250 * time.Millisecond, 99: 250 * time.Millisecond} {
 		var longest time.Duration
 		for range 1000 {
-			longest = max(longest, s.pause(attempt))
+			longest = max(longest, s.nextBackoff(attempt))
 		}
 		if longest >= limit || longest < limit*9/10 {
 			t.Errorf("after attempt %d: up to %v, want up to %v", attempt, longest, limit)
@@ -215,48 +215,48 @@ func TestPausesBeforeOtherAttempts(t *testing.T) {
 }
 
 // Headers ask for one retry at least, and say how many only where there is something to retry for.
-func TestHowManyRetriesHeadersAskFor(t *testing.T) {
+func TestRetryCountFromHeaders(t *testing.T) {
 	for _, c := range []struct {
-		policy  *route.Retry
+		policy  *route.RetryPolicy
 		headers string
 		want    uint32
 	}{
 		{nil, "x-envoy-retry-on:5xx", 1},
 		{nil, "x-envoy-retry-grpc-on:unavailable", 1},
 		{nil, "x-envoy-max-retries:12", 0},
-		{&route.Retry{On: route.Retry5xx, Max: 3}, "x-envoy-retry-on:reset", 3},
-		{&route.Retry{On: route.Retry5xx, Max: 3}, "x-envoy-max-retries:12", 12},
-		{&route.Retry{On: route.Retry5xx, Max: 3}, "x-envoy-max-retries:many", 3},
+		{&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, "x-envoy-retry-on:reset", 3},
+		{&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, "x-envoy-max-retries:12", 12},
+		{&route.RetryPolicy{Conditions: route.Retry5xx, MaxRetries: 3}, "x-envoy-max-retries:many", 3},
 	} {
-		s := &retries{}
-		if s.begin(c.policy, new(fieldsOf(strings.Fields(c.headers)))); s.max != c.want {
-			t.Errorf("%+v: %d", c, s.max)
+		s := &retryState{}
+		if s.loadPolicy(c.policy, new(parseFields(strings.Fields(c.headers)))); s.maxRetries != c.want {
+			t.Errorf("%+v: %d", c, s.maxRetries)
 		}
 	}
 }
 
 // A request that could not be written is only given up when the endpoint is known to have nothing of it.
-func TestRequestThatCannotBeWritten(t *testing.T) {
+func TestClassifySendError(t *testing.T) {
 	for _, c := range []struct {
-		err    error
-		passed *ending
-		gone   bool
-		want   string
+		err           error
+		expired       *endReason
+		clientAborted bool
+		want          string
 	}{
-		{err: &message.ResetError{Code: message.RefusedStream, Lost: true}, want: "remote refused stream reset, unsent"},
+		{err: &message.ResetError{Code: message.RefusedStream, ConnLost: true}, want: "remote refused stream reset, unsent"},
 		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: "remote refused stream reset"},
 		{err: &message.ResetError{Code: message.Cancel, Remote: true}},
 		{err: io.ErrClosedPipe, want: "local reset"},
-		{err: io.ErrClosedPipe, passed: routeTimeout},
-		{err: io.ErrClosedPipe, gone: true},
+		{err: io.ErrClosedPipe, expired: routeTimeout},
+		{err: io.ErrClosedPipe, clientAborted: true},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.passed = (idleStream{}), c.passed; c.gone {
-			a.gone.Store(&message.ResetError{})
+		if a.lease.Stream, a.expired = (stubStream{}), c.expired; c.clientAborted {
+			a.downstreamReset.Store(&message.ResetError{})
 		}
 		got := ""
-		if f := a.unsent(c.err); f != nil {
-			got = f.text + map[bool]string{true: ", unsent"}[f.unsent]
+		if f := a.classifySendError(c.err); f != nil {
+			got = f.body + map[bool]string{true: ", unsent"}[f.notSent]
 		}
 		if got != c.want {
 			t.Errorf("%+v: %q", c, got)

@@ -5,7 +5,7 @@ package exchange
 // retry policy, only a stale connection causes another attempt, which does not
 // justify a large buffer.
 func (b *requestBody) retryLimit() int {
-	if !b.mayRetry {
+	if !b.hasRetryPolicy {
 		return replayLimit
 	}
 	return b.e.x.BodyLimit()
@@ -15,39 +15,39 @@ func (b *requestBody) retryLimit() int {
 // the memory budget allows it. Retries are optional, but a filter that gets no
 // memory fails its request, so retries leave half of the budget to filters.
 func (b *requestBody) reserveForRetry(size int) bool {
-	if size <= replayLimit || size <= cap(b.kept) && b.held > 0 {
+	if size <= replayLimit || size <= cap(b.buffered) && b.reservedBytes > 0 {
 		return true
 	}
 	budget := b.e.env.Budget
-	capacity := min(max(2*cap(b.kept), size), b.retryLimit())
-	more := int64(capacity) - b.held
+	capacity := min(max(2*cap(b.buffered), size), b.retryLimit())
+	more := int64(capacity) - b.reservedBytes
 	if more > 0 {
 		if budget != nil && budget.Held()+more > budget.Capacity()/2 || !budget.Hold(more) {
 			return false
 		}
-		b.held += more
+		b.reservedBytes += more
 	}
-	b.kept = append(make([]byte, 0, capacity), b.kept...)
+	b.buffered = append(make([]byte, 0, capacity), b.buffered...)
 	return true
 }
 
 // discard drops the part of the body that was kept, which rules out a retry.
-func (b *requestBody) discard() {
-	b.tooLong, b.kept = true, b.kept[:0]
-	if cap(b.kept) > replayLimit {
-		b.kept = nil
+func (b *requestBody) discardBuffer() {
+	b.discarded, b.buffered = true, b.buffered[:0]
+	if cap(b.buffered) > replayLimit {
+		b.buffered = nil
 	}
-	b.unhold(b.e.env.Budget)
+	b.releaseBudget(b.e.env.Budget)
 }
 
 // endRetries frees the retry buffer when the response begins, because the
 // response may stream for a long time. It applies only to a pumped body.
-func (b *requestBody) endRetries() {
+func (b *requestBody) releaseRetryBuffer() {
 	switch {
-	case b.pumping():
-		b.answered.Store(true)
-	case b.held > 0:
-		b.whole.Store(false)
-		b.discard()
+	case b.isPumping():
+		b.responseStarted.Store(true)
+	case b.reservedBytes > 0:
+		b.fullyBuffered.Store(false)
+		b.discardBuffer()
 	}
 }

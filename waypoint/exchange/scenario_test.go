@@ -61,10 +61,10 @@ var update = flag.Bool("update", false, "rewrite the expected lines of testdata/
 //	~ METHOD PATH HOST BODY  what cluster "m" has got
 //
 // Lines with "<", "=" and "~" are written by -update. Time passes at once.
-func TestScenarios(t *testing.T) { playAll(t, "testdata/*.txt", play) }
+func TestScenarios(t *testing.T) { runScriptFiles(t, "testdata/*.txt", runScenario) }
 
 // playAll wants each section of some files to come out as it is written.
-func playAll(t *testing.T, pattern string, play func(*testing.T, string) string) {
+func runScriptFiles(t *testing.T, pattern string, play func(*testing.T, string) string) {
 	files, err := filepath.Glob(pattern)
 	if err != nil || len(files) == 0 {
 		t.Fatal("no scenarios", err)
@@ -95,17 +95,17 @@ func playAll(t *testing.T, pattern string, play func(*testing.T, string) string)
 }
 
 // play returns a section with the lines that came out.
-func play(t *testing.T, section string) string {
-	w := newWorld(t)
+func runScenario(t *testing.T, section string) string {
+	w := newTestEnv(t)
 	var out strings.Builder
 	var requests []string
 	for line := range strings.Lines(section) {
 		word, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 		switch word {
 		case "endpoint":
-			w.todo = append(w.todo, rest)
+			w.endpointScript = append(w.endpointScript, rest)
 		case "copy":
-			w.copies = append(w.copies, rest)
+			w.mirrorScript = append(w.mirrorScript, rest)
 		case ">":
 			requests = append(requests, rest)
 		case "<", "=", "~":
@@ -117,8 +117,8 @@ func play(t *testing.T, section string) string {
 			out.WriteString(line)
 		}
 	}
-	w.compile()
-	out.WriteString(w.converse(requests))
+	w.compileConfiguredRoute()
+	out.WriteString(w.sendRequests(requests))
 	if strings.HasSuffix(section, "\n\n") {
 		out.WriteString("\n")
 	}
@@ -126,20 +126,20 @@ func play(t *testing.T, section string) string {
 }
 
 // configure takes a line about the configuration; false: it is about something else.
-func (w *world) configure(word, rest string) bool {
+func (w *testEnv) configure(word, rest string) bool {
 	bare := strings.TrimSuffix(strings.TrimPrefix(rest, "{"), "}")
 	switch word {
 	case "route":
-		w.action = "," + bare
+		w.actionJSON = "," + bare
 	case "answers":
-		w.whole = bare
+		w.routeJSON = bare
 	case "host":
-		w.host = "," + bare
+		w.virtualHostJSON = "," + bare
 	case "chain", "cluster":
 		name, value, _ := strings.Cut(rest, " ")
-		settings[word+" "+name](w, value)
+		scenarioSettings[word+" "+name](w, value)
 	case "shows":
-		w.shows = strings.Fields(rest)
+		w.shownHeaders = strings.Fields(rest)
 	case "filter":
 		addFilter(w.http, rest)
 	default:
@@ -149,58 +149,60 @@ func (w *world) configure(word, rest string) bool {
 }
 
 func filterNamed(words string) compiled.Filter {
-	if f := filters[words]; f != nil {
+	if f := simpleFilters[words]; f != nil {
 		return compiled.NewFilter(f)
 	}
 	name, value, _ := strings.Cut(words, " ")
-	return compiled.NewFilter(filtersWith[name](value))
+	return compiled.NewFilter(filterFactories[name](value))
 }
 
 // compile makes the route that configure was told of.
-func (w *world) compile() { w.begin(cmp.Or(w.whole, `"route":{"cluster":"c"`+w.action+`}`), w.host) }
-
-// world is what is around a connection: its chain, an endpoint and a log.
-type world struct {
-	t       *testing.T
-	http    *compiled.HTTP
-	cluster *compiled.Cluster
-	shows   []string // headers of answers
-	budget  *h2.Budget
-	chain   compiled.Chain // of http
-	http2   bool           // is what the client speaks
-	port    bool           // it speaks to the HBONE port, and not in a tunnel
-	crowded bool           // there is no memory for another request
-	tls     bool           // its connection is TLS itself
-
-	action, whole, host string // of the route, in JSON
-
-	connections sync.WaitGroup
-	mu          sync.Mutex
-	todo        []string // by the endpoint
-	copies      []string // likewise, of cluster "m"
-	logged      []string
-	copied      []string
+func (w *testEnv) compileConfiguredRoute() {
+	w.compileRoute(cmp.Or(w.routeJSON, `"route":{"cluster":"c"`+w.actionJSON+`}`), w.virtualHostJSON)
 }
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t}
+// world is what is around a connection: its chain, an endpoint and a log.
+type testEnv struct {
+	t               *testing.T
+	http            *compiled.HTTPManager
+	cluster         *compiled.Cluster
+	shownHeaders    []string // headers of answers
+	budget          *h2.Budget
+	chain           compiled.Chain // of http
+	http2           bool           // is what the client speaks
+	onHBONEPort     bool           // it speaks to the HBONE port, and not in a tunnel
+	memoryExhausted bool           // there is no memory for another request
+	tls             bool           // its connection is TLS itself
+
+	actionJSON, routeJSON, virtualHostJSON string // of the route, in JSON
+
+	connections    sync.WaitGroup
+	mu             sync.Mutex
+	endpointScript []string // by the endpoint
+	mirrorScript   []string // likewise, of cluster "m"
+	logLines       []string
+	mirroredLines  []string
+}
+
+func newTestEnv(t *testing.T) *testEnv {
+	w := &testEnv{t: t}
 	w.cluster = &compiled.Cluster{Name: "c",
-		Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		CircuitBreakers: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
 		Endpoints: []*compiled.Endpoint{{
-			Key: "e", Display: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
+			Key: "e", DisplayName: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	w.http = &compiled.HTTP{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
-		Logs: []filter.AccessLog{w}}
+	w.http = &compiled.HTTPManager{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
+		AccessLogs: []filter.AccessLog{w}}
 	w.chain.HTTP = w.http
 	return w
 }
 
 // many is no limit.
-const many = 1 << 30
+const unlimited = 1 << 30
 
 // begin compiles the route, and the virtual host that it is in.
-func (w *world) begin(action, host string) {
+func (w *testEnv) compileRoute(action, host string) {
 	rc := &routev3.RouteConfiguration{}
 	if !strings.HasPrefix(action, `"match"`) {
 		action = `"match":{"prefix":"/"},` + action
@@ -215,57 +217,57 @@ func (w *world) begin(action, host string) {
 	}
 }
 
-func (w *world) Now() *compiled.Chain { return &w.chain }
+func (w *testEnv) ForNewRequest() *compiled.Chain { return &w.chain }
 
-func (w *world) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
+func (w *testEnv) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
 
-func (w *world) Log(r *telemetry.Record) {
+func (w *testEnv) Log(r *telemetry.Record) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.logged = append(w.logged, fmt.Sprintf("= %d %v %s attempts=%d received=%d sent=%d",
+	w.logLines = append(w.logLines, fmt.Sprintf("= %d %v %s attempts=%d received=%d sent=%d",
 		r.ResponseCode, r.Flags, r.ResponseCodeDetails, r.Attempts, r.BytesReceived, r.BytesSent))
 }
 
 // next is what is to be done next, of a list.
-func (w *world) next(todo *[]string) string {
+func (w *testEnv) popAction(script *[]string) string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(*todo) == 0 {
+	if len(*script) == 0 {
 		return "nothing was said of this attempt"
 	}
-	do := (*todo)[0]
-	*todo = (*todo)[1:]
+	do := (*script)[0]
+	*script = (*script)[1:]
 	return do
 }
 
 // DialContext connects to the endpoint.
-func (w *world) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
-	todo := &w.todo
-	if address == copiesGoTo {
-		todo = &w.copies
+func (w *testEnv) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	script := &w.endpointScript
+	if address == mirrorAddress {
+		script = &w.mirrorScript
 	}
 	w.mu.Lock()
-	what := ""
-	if len(*todo) > 0 {
-		what = (*todo)[0]
+	action := ""
+	if len(*script) > 0 {
+		action = (*script)[0]
 	}
 	w.mu.Unlock()
-	switch what {
+	switch action {
 	case "refuses":
-		w.next(todo)
+		w.popAction(script)
 		return nil, errors.New("connection refused")
 	case "hangs":
-		w.next(todo)
+		w.popAction(script)
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	ours, theirs := net.Pipe()
-	w.connections.Go(func() { w.serve(theirs, todo) })
-	return ours, nil
+	local, remote := net.Pipe()
+	w.connections.Go(func() { w.serveEndpoint(remote, script) })
+	return local, nil
 }
 
 // serve is the endpoint: what it does with each request is one of these.
-func (w *world) serve(c net.Conn, todo *[]string) {
+func (w *testEnv) serveEndpoint(c net.Conn, script *[]string) {
 	defer func() { _ = c.Close() }()
 	in := bufio.NewReader(c)
 	for {
@@ -277,23 +279,23 @@ func (w *world) serve(c net.Conn, todo *[]string) {
 		if err != nil {
 			return
 		}
-		if todo == &w.copies {
+		if script == &w.mirrorScript {
 			w.mu.Lock()
-			w.copied = append(w.copied, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method, r.RequestURI, r.Host, short(string(body)))))
+			w.mirroredLines = append(w.mirroredLines, strings.TrimSpace(fmt.Sprintf("~ %s %s %s %s", r.Method, r.RequestURI, r.Host, compressTrailingRun(string(body)))))
 			w.mu.Unlock()
 		}
-		what, rest, _ := strings.Cut(w.next(todo), " ")
-		switch what {
+		action, rest, _ := strings.Cut(w.popAction(script), " ")
+		switch action {
 		case "closes":
 			return
 		case "says": // this, whatever it is
 			fmt.Fprint(c, strings.ReplaceAll(rest, "|", "\r\n"))
 			return
 		case "waits":
-			time.Sleep(duration(rest))
+			time.Sleep(mustParseDuration(rest))
 			fmt.Fprint(c, "HTTP/1.1 200 OK\r\ncontent-length: 4\r\n\r\nlate")
 		case "echoes":
-			got := r.Method + " " + short(string(body))
+			got := r.Method + " " + compressTrailingRun(string(body))
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", len(got), got)
 		case "sees": // what is asked, with these headers
 			got := r.Method + " " + r.RequestURI + " " + r.Host
@@ -302,13 +304,13 @@ func (w *world) serve(c net.Conn, todo *[]string) {
 			}
 			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(got), got)
 		default:
-			fmt.Fprintf(c, "HTTP/1.1 %s Told\r\ncontent-length: %d\r\n\r\n%s", what, len(rest), rest)
+			fmt.Fprintf(c, "HTTP/1.1 %s Told\r\ncontent-length: %d\r\n\r\n%s", action, len(rest), rest)
 		}
 	}
 }
 
 // short is a text with many of one character at its end, as scenarios write it.
-func short(s string) string {
+func compressTrailingRun(s string) string {
 	if s == "" {
 		return s
 	}
@@ -321,21 +323,21 @@ func short(s string) string {
 }
 
 // copiesGoTo is the endpoint of cluster "m".
-const copiesGoTo = "10.0.0.2:80"
+const mirrorAddress = "10.0.0.2:80"
 
 // converse sends the requests and returns what the client gets, and what the log has.
-func (w *world) converse(requests []string) string {
+func (w *testEnv) sendRequests(requests []string) string {
 	var out strings.Builder
-	w.talk(func(client net.Conn) {
+	w.withClientConn(func(client net.Conn) {
 		in := bufio.NewReader(client)
 		for _, r := range requests {
-			out.WriteString(w.ask(client, in, r))
+			out.WriteString(w.roundTrip(client, in, r))
 			synctest.Wait()
 			w.mu.Lock()
-			for _, l := range slices.Concat(w.logged, w.copied) {
+			for _, l := range slices.Concat(w.logLines, w.mirroredLines) {
 				out.WriteString(l + "\n")
 			}
-			w.logged, w.copied = nil, nil
+			w.logLines, w.mirroredLines = nil, nil
 			w.mu.Unlock()
 		}
 	})
@@ -343,20 +345,20 @@ func (w *world) converse(requests []string) string {
 }
 
 // talk gives a client's connection to do, and looks after it whether anything is left.
-func (w *world) talk(do func(client net.Conn)) {
+func (w *testEnv) withClientConn(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
-	copies := &compiled.Cluster{Name: "m", Limits: w.cluster.Limits, Endpoints: []*compiled.Endpoint{{
-		Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1, Hops: []compiled.Hop{{Dial: copiesGoTo}},
+	mirrorCluster := &compiled.Cluster{Name: "m", CircuitBreakers: w.cluster.CircuitBreakers, Endpoints: []*compiled.Endpoint{{
+		Key: "m", DisplayName: "m", Address: netip.MustParseAddrPort(mirrorAddress), Weight: 1, Hops: []compiled.Hop{{Dial: mirrorAddress}},
 	}}}
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": copies}})
-	env := &Env{Clusters: m, Logger: logger, Budget: w.budget, Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": mirrorCluster}})
+	env := &Env{Clusters: m, Logger: logger, Budget: w.budget, LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {
-		_ = env.ServeConn(&Connection{Conn: tunnel{hbone.FromNetConn(server), server}, Info: &filter.Conn{
+		_ = env.ServeConn(&Connection{Conn: readStoppingConn{hbone.FromNetConn(server), server}, Info: &filter.Conn{
 			Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321"),
-		}, Chain: w, HTTP2: w.http2, H2: &h2.Options{}}) // its end is the client's
+		}, Chains: w, HTTP2: w.http2, H2Options: &h2.Options{}}) // its end is the client's
 		close(served)
 	}()
 	do(client)
@@ -367,25 +369,25 @@ func (w *world) talk(do func(client net.Conn)) {
 	m.Close()
 	w.connections.Wait()
 	synctest.Wait() // a copy may be about to give its stream back
-	wantIdle(w.t, &env.Stats)
-	wantIdle(w.t, &c.Stats)
-	wantIdle(w.t, &copied.Stats)
+	checkGaugesZero(w.t, &env.Stats)
+	checkGaugesZero(w.t, &c.Stats)
+	checkGaugesZero(w.t, &copied.Stats)
 	if w.budget != nil && (w.budget.Held() != 0 || w.budget.Queued() != 0) {
 		w.t.Errorf("%d and %d bytes are still counted when all is over", w.budget.Held(), w.budget.Queued())
 	}
 }
 
 // tunnel is a connection of which one direction can be ended, as that inside of HBONE.
-type tunnel struct {
+type readStoppingConn struct {
 	message.Conn
 	c net.Conn
 }
 
 // StopReading implements [message.ReadStopper].
-func (t tunnel) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
+func (t readStoppingConn) StopReading() bool { return t.c.SetReadDeadline(time.Unix(1, 0)) == nil }
 
 // wantIdle wants every count of what goes on at the moment to be back at nothing, in whichever way requests have ended.
-func wantIdle(t *testing.T, stats any) {
+func checkGaugesZero(t *testing.T, stats any) {
 	t.Helper()
 	v := reflect.ValueOf(stats).Elem()
 	for i := range v.NumField() {
@@ -395,7 +397,7 @@ func wantIdle(t *testing.T, stats any) {
 	}
 }
 
-func (w *world) ask(c net.Conn, in *bufio.Reader, request string) string {
+func (w *testEnv) roundTrip(c net.Conn, in *bufio.Reader, request string) string {
 	words := strings.Fields(request)
 	head, host, body, more := words[0]+" "+words[1]+" HTTP/1.1\r\n", "a", "", false
 	for _, word := range words[2:] {
@@ -431,13 +433,13 @@ func (w *world) ask(c net.Conn, in *bufio.Reader, request string) string {
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
 	out := before + fmt.Sprint("< ", resp.StatusCode)
-	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"}, w.shows...) {
+	for _, name := range append([]string{"Content-Length", "X-Filter", "X-Envoy-Overloaded"}, w.shownHeaders...) {
 		if v := resp.Header.Get(name); v != "" {
 			out += " " + strings.ToLower(name) + ":" + v
 		}
 	}
 	if len(text) > 0 {
-		out += " " + strconv.Quote(short(string(text)))
+		out += " " + strconv.Quote(compressTrailingRun(string(text)))
 	}
 	if err != nil {
 		out += ", cut off"

@@ -27,7 +27,7 @@ import (
 )
 
 // zipkin returns a tracer, and what ends it and tells the names of the spans that its collector has got.
-func zipkin(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
+func newZipkinTracer(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	t.Helper()
 	var mu sync.Mutex
 	var names []string
@@ -50,9 +50,9 @@ func zipkin(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 	}
 	p := tracing.NewProvider(tracing.Options{Dial: func(string) (tracing.Dialer, error) {
 		return func(context.Context) (net.Conn, error) {
-			ours, theirs := net.Pipe()
-			go collect(theirs)
-			return ours, nil
+			local, remote := net.Pipe()
+			go collect(remote)
+			return local, nil
 		}, nil
 	}})
 	config, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/"})
@@ -74,7 +74,7 @@ func zipkin(t *testing.T) (_ *tracing.Tracer, spans func() []string) {
 }
 
 // A request's trace goes on to its endpoint, and its span has the name that a gateway or the route gives it.
-func TestTraces(t *testing.T) {
+func TestTracePropagationAndSpanName(t *testing.T) {
 	const (
 		id     = "00000001-0000-4000-8000-000000000000"
 		marked = "00000001-0000-9000-8000-000000000000"
@@ -91,44 +91,44 @@ func TestTraces(t *testing.T) {
 		{`{"operation":"never"}`, "x-request-id:" + id + parent + " x-b3-sampled:0", "", `operation:never "GET / a x-request-id:` + marked + " x-b3-sampled:0"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			tracer, spans := zipkin(t)
-			w := newWorld(t)
-			w.begin(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
-			w.http.Tracer, w.shows, w.todo = tracer, []string{"x-envoy-decorator-operation"}, []string{"sees x-request-id x-b3-sampled"}
-			var question message.Head
+			tracer, spans := newZipkinTracer(t)
+			w := newTestEnv(t)
+			w.compileRoute(`"decorator":`+c.decorator+`,"route":{"cluster":"c"}`, "")
+			w.http.Tracer, w.shownHeaders, w.endpointScript = tracer, []string{"x-envoy-decorator-operation"}, []string{"sees x-request-id x-b3-sampled"}
+			var callout message.Head
 			var e *exchange
-			w.http.Filters = []compiled.Filter{compiled.NewFilter(does(func(x *filter.Exchange) filter.Action { x.Trace(&question); return filter.Continue }))}
-			w.http.Logs = []filter.AccessLog{logs(func(r *telemetry.Record) {
-				e = (*exchange)(r.Metadata.(*metadata))
+			w.http.Filters = []compiled.Filter{compiled.NewFilter(requestFunc(func(x *filter.Exchange) filter.Action { x.InjectTrace(&callout); return filter.Continue }))}
+			w.http.AccessLogs = []filter.AccessLog{logFunc(func(r *telemetry.Record) {
+				e = (*exchange)(r.Metadata.(*logMetadata))
 				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked || r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {
 					t.Errorf("%s: %+v", c.request, r)
 				}
 			})}
-			if got := w.converse([]string{"GET / " + c.request}); !strings.Contains(got, c.want) {
+			if got := w.sendRequests([]string{"GET / " + c.request}); !strings.Contains(got, c.want) {
 				t.Errorf("%s: %s", c.request, got)
 			}
-			if got := question.Fields.Value(header.XB3TraceID); got != "000000000000000a" {
+			if got := callout.Fields.Value(header.XB3TraceID); got != "000000000000000a" {
 				t.Errorf("a filter's question is in trace %q", got)
 			}
 			if got := strings.Join(spans(), " "); got != c.span {
 				t.Errorf("%s: spans %q", c.request, got)
 			}
-			wantClean(t, e)
+			checkExchangeCleared(t, e)
 		})
 	}
 }
 
 // Several lines of one name are one value for logs, unless they ask for the first. For a tracer only a tracestate is.
-func TestSeveralLinesOfAName(t *testing.T) {
-	h := &message.Head{Authority: "a", Fields: fieldsOf(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
+func TestRepeatedHeadersInLogsAndTraces(t *testing.T) {
+	h := &message.Head{Authority: "a", Fields: parseFields(strings.Fields("b3:1 b3:2 tracestate:3 tracestate:4"))}
 	value := func(v string, _ bool) string { return v }
-	j, c := (*joined)(h), (*carrier)(h)
+	j, c := (*joinedHeaders)(h), (*traceCarrier)(h)
 	if got := fmt.Sprint([]string{value(j.Get("b3")), value(j.First("b3")), value(FindHeader("b3")(j)), value(FindHeader("b3")(c)), value(c.Get("b3")), value(c.Get("tracestate"))}); got != "[1,2 1 1 1 1 3,4]" {
 		t.Error(got)
 	}
 	c.Del(tracing.B3)
-	if c.Set(tracing.Tracestate, "5"); written(&h.Fields) != " tracestate:5" {
-		t.Error(written(&h.Fields))
+	if c.Set(tracing.Tracestate, "5"); formatFields(&h.Fields) != " tracestate:5" {
+		t.Error(formatFields(&h.Fields))
 	}
 	for _, name := range []string{"host", "connection", "upgrade", "x-mine"} {
 		if FindHeader(name) != nil {

@@ -13,41 +13,41 @@ import (
 // underscores is headers_with_underscores_action for the requests that it concerns. Many servers take an underscore for a dash, and read
 // the X_User that a client has sent as the X-User that a filter has checked. The codecs know nothing of it: their connections may be older than
 // the setting.
-type underscores struct{ reject bool }
+type underscoreFilter struct{ reject bool }
 
 // checkNames looks at the names of the head's fields, and has those of the trailers looked at; false: the request is refused.
-func (e *exchange) checkNames() bool {
-	u := underscores{reject: e.http.RejectUnderscores}
-	if u.pass(&e.req.Fields) {
-		e.PassBody(u)
+func (e *exchange) checkUnderscores() bool {
+	u := underscoreFilter{reject: e.http.RejectUnderscores}
+	if u.apply(&e.req.Fields) {
+		e.AddBodyFilter(u)
 		return true
 	}
-	if e.down.Version() == message.HTTP2 { // Envoy has no answer there
+	if e.downstream.Version() == message.HTTP2 { // Envoy has no answer there
 		e.env.Stats.Malformed.Add(1)
 		e.rec.ResponseCodeDetails = "http2.unexpected_underscore"
-		e.down.Reset(message.ProtocolError)
+		e.downstream.Reset(message.ProtocolError)
 		return false
 	}
-	if c, ok := e.down.(lastOne); ok {
+	if c, ok := e.downstream.(http1Stream); ok {
 		c.CloseAfter()
 	}
-	e.reply(e.malformed(&message.Malformed{Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name"}))
+	e.sendLocalReply(e.malformedReply(&message.MalformedError{Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name"}))
 	return false
 }
 
 // pass drops the fields concerned, or tells that there are some.
-func (u underscores) pass(f *header.Fields) bool {
-	concerned := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
+func (u underscoreFilter) apply(f *header.Fields) bool {
+	hasUnderscore := func(l *header.Field) bool { return strings.IndexByte(l.Name, '_') >= 0 }
 	if !u.reject {
-		f.DelFunc(concerned)
+		f.DelFunc(hasUnderscore)
 		return true
 	}
-	return !slices.ContainsFunc(f.All(), func(l header.Field) bool { return concerned(&l) })
+	return !slices.ContainsFunc(f.All(), func(l header.Field) bool { return hasUnderscore(&l) })
 }
 
 // Data implements [filter.Body] for trailers.
-func (u underscores) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	if trailers != nil && !u.pass(trailers) {
+func (u underscoreFilter) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if trailers != nil && !u.apply(trailers) {
 		return nil, &filter.Reply{Status: http.StatusBadRequest, Details: "unexpected_underscore", Body: http.StatusText(http.StatusBadRequest)}
 	}
 	return p, nil

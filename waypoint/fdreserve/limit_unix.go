@@ -5,10 +5,10 @@ package fdreserve
 import "syscall"
 
 // limit is how many files the process may have open. Go has raised the soft limit to the hard one when it started.
-func limit() uint64 {
-	var of syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &of) != nil {
+func openFileLimit() uint64 {
+	var rlimit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &rlimit) != nil {
 		return 0
 	}
-	return uint64(of.Cur) //nolint:unconvert // signed on FreeBSD
+	return uint64(rlimit.Cur) //nolint:unconvert // signed on FreeBSD
 }

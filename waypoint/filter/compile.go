@@ -7,7 +7,7 @@ import (
 )
 
 // As returns a filter's configuration as the message that the filter takes, if it keeps to that message's rules.
-func As[M proto.Message](config proto.Message) (M, error) {
+func ConfigAs[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
 		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config, c.ProtoReflect().Descriptor().FullName())
@@ -19,9 +19,9 @@ func As[M proto.Message](config proto.Message) (M, error) {
 }
 
 // Of makes a filter's compiler from a function that takes the filter's own message.
-func Of[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compiler[F] {
+func NewCompiler[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compiler[F] {
 	return Compiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
-		c, err := As[M](config)
+		c, err := ConfigAs[M](config)
 		if err != nil {
 			return f, err
 		}
@@ -30,9 +30,9 @@ func Of[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compil
 }
 
 // Counting makes the compiler of a filter that has counters for each connection manager: stats is what their names begin with, such as "http.inbound.".
-func Counting[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
+func NewStatsCompiler[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
-		c, err := As[M](config)
+		c, err := ConfigAs[M](config)
 		if err != nil {
 			return nil, err
 		}
@@ -41,13 +41,13 @@ func Counting[M proto.Message](compile func(stats string, name Named, c M) (HTTP
 		}
 		return compile("http."+prefix, Named(name), c)
 	}
-	return Compiler[HTTP]{New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, In: in}
+	return Compiler[HTTP]{New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, NewWithStats: in}
 }
 
 // WithRoutes returns k for a filter that routes configure, too. What compile makes of their message is what [Life.PerRoute] returns.
-func WithRoutes[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
+func WithPerRoute[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
 	k.NewRoute = func(config proto.Message) (any, error) {
-		c, err := As[M](config)
+		c, err := ConfigAs[M](config)
 		if err != nil {
 			return nil, err
 		}
@@ -57,9 +57,9 @@ func WithRoutes[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, 
 }
 
 // At returns what holds for a request: the configuration of its route for the filter of that name, if that is a T, or else the filter's own.
-func At[T any](x *Exchange, name string, own T) T {
-	if here, ok := x.PerRoute(name).(T); ok {
-		return here
+func PerRouteOr[T any](x *Exchange, name string, fallback T) T {
+	if perRoute, ok := x.PerRoute(name).(T); ok {
+		return perRoute
 	}
-	return own
+	return fallback
 }

@@ -65,8 +65,8 @@ type Responder interface {
 
 // Bystander is a Responder whose work on answers does not depend on the request, such as a script that adds headers. It also sees the answer to a request
 // that has ended before its turn, as all of Envoy's filters do: a refusal by policy, say.
-type Bystander interface {
-	ResponseAlone(x *Exchange)
+type LocalReplyObserver interface {
+	OnLocalReply(x *Exchange)
 }
 
 // Finisher is an HTTP filter that is told when the request is over, just before its Record is logged.
@@ -89,7 +89,7 @@ const (
 
 // Body sees the body of one message, and may change it. One object serves one direction: a request's body and its answer's may pass at the
 // same time, on two goroutines.
-type Body interface {
+type BodyFilter interface {
 	// Data gets the next piece, and returns what is sent in its place: p, a part of it, or memory of the Body's own, which is the
 	// Body's again at the next call. It may write to p, and keeps nothing of it.
 	//
@@ -100,7 +100,7 @@ type Body interface {
 }
 
 // Source gives a body: that of a message to a filter, or a filter's to a message. One goroutine reads it.
-type Source interface {
+type BodySource interface {
 	// Read is that of io.Reader; io.EOF is the end in order. Another error ends the message. Of a request it may be a *Reply: the client gets that
 	// answer, unless another has begun.
 	Read(p []byte) (int, error)
@@ -113,7 +113,7 @@ type Source interface {
 }
 
 // Life is what a filter can ask of the life of a request. Package exchange has the methods, under these names.
-type Life interface {
+type Callbacks interface {
 	// PerRoute returns the per-route configuration of the filter of that name, nil if there is none. It routes the request if that has
 	// not happened.
 	PerRoute(name string) any
@@ -131,15 +131,15 @@ type Life interface {
 	// Trailer are the trailers of a body that ReadBody has read to its end; nil: there are none, or it has not. The filter may change them.
 	Trailer() *header.Fields
 	// PassBody sends the body through b, behind those that were named before: the filters' order. Without a body it does nothing.
-	PassBody(b Body)
+	AddBodyFilter(b BodyFilter)
 	// SetBody puts b in the place of the message's body, or gives it one. b is the exchange's from then on; trailers stay. An answer that may have
 	// no body gets none.
 	SetBody(b []byte)
 	// TakeBody takes the body out of the message: what it returns gives it to the filter, as the filters before have left it, on whatever goroutine.
 	// nil: there is none. Before the filter returns, it names with GiveBody what is sent in its place. Both sides go on at their own pace while the
 	// message lasts, and Close ends what waits for them.
-	TakeBody() Source
-	GiveBody(s Source)
+	TakeBody() BodySource
+	SetBodySource(s BodySource)
 	// Hold reserves so many bytes for what a filter keeps until the request is over. false: there is no memory, and nothing is reserved.
 	Hold(bytes int) bool
 	// Reserve returns a new, empty reservation for a buffer whose size changes.
@@ -150,12 +150,12 @@ type Life interface {
 	Wait(d time.Duration) bool
 	// OnGone names what is called, from another goroutine, when the client gives up or its time is over, while a filter waits for something
 	// else than Wait; nil takes it back, though f may still be on its way then. false: that has happened already, and f will not be called.
-	OnGone(f func()) bool
+	OnAbort(f func()) bool
 	// Interrupt ends what the request waits for, as a timeout does: the answer is 504, or is cut off if it has begun. Any goroutine may call it, until what
 	// OnEnd has named returns.
 	Interrupt()
 	// OnEnd names what is called when the request is over: a filter gives back there what it holds for the request.
 	OnEnd(f func())
 	// Trace makes a question that a filter asks a service a part of the request's trace, by headers of the question.
-	Trace(question *message.Head)
+	InjectTrace(request *message.Head)
 }

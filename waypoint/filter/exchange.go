@@ -14,7 +14,7 @@ import (
 // Exchange is one request as filters see it. It belongs to the request's goroutine and is reused for the next request: keep
 // nothing of it.
 type Exchange struct {
-	Life
+	Callbacks
 	Conn *Conn
 	// Request is the request's head as it will be sent. Filters may change it.
 	Request *message.Head
@@ -33,9 +33,9 @@ type Exchange struct {
 	State State
 
 	// Messages counts the gRPC messages that pass; nil when nobody does. Whoever sets it takes it back in Finish.
-	Messages *Messages
+	GRPCMessages *MessageCounts
 
-	locals    []local
+	locals    []localValue
 	reply     Reply
 	bodyLimit int // set by SetBodyLimit; 0 if it was not called
 }
@@ -60,15 +60,15 @@ func (x *Exchange) BodyLimit() int {
 func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
 
 // Messages are the gRPC messages of one request so far. Requests are counted by one goroutine and responses by another.
-type Messages struct {
+type MessageCounts struct {
 	Requests, Responses atomic.Uint64
 	// Use changes before the counts begin to be those of another request. Who reads them beside the request's own goroutine looks at it
 	// afterwards.
-	Use atomic.Uint64
+	Generation atomic.Uint64
 }
 
 // local is what one filter keeps during a request.
-type local struct{ owner, value any }
+type localValue struct{ owner, value any }
 
 // Local returns what owner, a filter, keeps for this request; nil if nothing.
 func (x *Exchange) Local(owner any) any {
@@ -81,7 +81,7 @@ func (x *Exchange) Local(owner any) any {
 }
 
 // Forget takes back what filters have set for the request, which is over.
-func (x *Exchange) Forget() {
+func (x *Exchange) ResetLocals() {
 	clear(x.locals)
 	x.locals, x.bodyLimit = x.locals[:0], 0
 }
@@ -96,7 +96,7 @@ func (x *Exchange) SetLocal(owner, value any) {
 		if value == nil {
 			last := len(x.locals) - 1
 			x.locals[i] = x.locals[last]
-			x.locals[last] = local{}
+			x.locals[last] = localValue{}
 			x.locals = x.locals[:last]
 			return
 		}
@@ -104,7 +104,7 @@ func (x *Exchange) SetLocal(owner, value any) {
 		return
 	}
 	if value != nil {
-		x.locals = append(x.locals, local{owner, value})
+		x.locals = append(x.locals, localValue{owner, value})
 	}
 }
 
@@ -117,10 +117,10 @@ type Reply struct {
 	Flag    telemetry.Flag
 	// Cause is why the request fails, for the log of failures, if Status is an error and policy has not denied it. Why says more of it: the words
 	// of the filter, or of somebody else.
-	Cause failures.Cause
-	Why   string
+	Cause  failures.Cause
+	Reason string
 	// GRPC is the grpc-status to use for gRPC requests when it is not the one that the HTTP status maps to.
-	GRPC telemetry.GRPCStatus
+	GRPCStatus telemetry.GRPCStatus
 	// Headers are added to the answer: name, value, name, value.
 	Headers []string
 }
@@ -135,7 +135,7 @@ func (x *Exchange) Reply(r Reply) Action {
 }
 
 // Replied tells whether a filter has left a reply, for the exchange.
-func (x *Exchange) Replied() bool { return x.reply.Status != 0 }
+func (x *Exchange) HasReply() bool { return x.reply.Status != 0 }
 
 // TakeReply returns the reply that a filter left, for the exchange.
 func (x *Exchange) TakeReply() Reply {

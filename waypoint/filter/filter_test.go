@@ -12,17 +12,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestStateUpstream(t *testing.T) {
+func TestCopySharedFollowsSharingMode(t *testing.T) {
 	var outer, inner, next State
 	outer.Set("none", "1", NotShared)
 	outer.Set("once", "2", NotShared)
-	outer.Set("once", "3", Once)
-	outer.Set("all", "4", Transitive)
-	outer.Set("gone", "5", Transitive)
+	outer.Set("once", "3", SharedOnce)
+	outer.Set("all", "4", SharedTransitive)
+	outer.Set("gone", "5", SharedTransitive)
 	outer.Delete("gone")
-	inner.Set("left from before", "6", Transitive)
-	outer.Upstream(nil, &inner)
-	inner.Upstream(nil, &next)
+	inner.Set("left from before", "6", SharedTransitive)
+	outer.CopyShared(nil, &inner)
+	inner.CopyShared(nil, &next)
 	for _, c := range []struct {
 		s         *State
 		key, want string
@@ -42,15 +42,15 @@ func TestStateUpstream(t *testing.T) {
 }
 
 // What a request has written hides what its connection has, shared or not.
-func TestStateUpstreamOfTwo(t *testing.T) {
+func TestRequestStateHidesConnState(t *testing.T) {
 	var conn, request, inner State
-	conn.Set("of the connection", "1", Once)
-	conn.Set("both", "2", Once)
-	conn.Set("hidden", "3", Transitive)
-	request.Set("both", "4", Once)
+	conn.Set("of the connection", "1", SharedOnce)
+	conn.Set("both", "2", SharedOnce)
+	conn.Set("hidden", "3", SharedTransitive)
+	request.Set("both", "4", SharedOnce)
 	request.Set("hidden", "", NotShared)
-	request.Set("of the request", "5", Transitive)
-	conn.Upstream(&request, &inner)
+	request.Set("of the request", "5", SharedTransitive)
+	conn.CopyShared(&request, &inner)
 	for key, want := range map[string]string{"of the connection": "1", "both": "4", "hidden": "-", "of the request": "5"} {
 		got, ok := inner.Get(key)
 		if !ok {
@@ -62,7 +62,7 @@ func TestStateUpstreamOfTwo(t *testing.T) {
 	}
 }
 
-func TestFilterStateLooksAtTheRequestFirst(t *testing.T) {
+func TestFilterStatePrefersRequestValue(t *testing.T) {
 	x := Exchange{Conn: &Conn{}}
 	x.Conn.State.Set("k", "connection", NotShared)
 	if v, _ := x.FilterState("k"); v != "connection" {
@@ -89,16 +89,16 @@ func TestMetadataIsEmptyAfterReset(t *testing.T) {
 	if m.Get("a", "k") != nil || m.Get("a") != nil || m.Struct("a") != nil {
 		t.Errorf("after Reset: %v", m.Struct("a"))
 	}
-	for i := range 2 * keptValues {
+	for i := range 2 * maxRetainedValues {
 		m.SetString(strconv.Itoa(i), "k", "v")
 	}
 	m.Reset()
-	if cap(m.values) > keptValues {
+	if cap(m.values) > maxRetainedValues {
 		t.Errorf("memory for %d values is kept", cap(m.values))
 	}
 }
 
-func TestMetadataStructsFollowTheValues(t *testing.T) {
+func TestMetadataStructReflectsUpdates(t *testing.T) {
 	var m Metadata
 	m.SetString("a", "k", "1")
 	before := m.Struct("a")
@@ -121,7 +121,7 @@ func TestMetadataStructsFollowTheValues(t *testing.T) {
 	}
 }
 
-func TestLocals(t *testing.T) {
+func TestSetLocalKeepsValuePerFilter(t *testing.T) {
 	type owner struct{ name string }
 	a, b := &owner{"a"}, &owner{"b"}
 	var x Exchange
@@ -143,36 +143,36 @@ func TestLocals(t *testing.T) {
 }
 
 // peer is a connection whose peer may give up.
-type peer struct{ gone func(*message.ResetError) }
+type fakeConn struct{ onReset func(*message.ResetError) }
 
-func (p *peer) OnReset(f func(*message.ResetError)) { p.gone = f }
+func (p *fakeConn) OnReset(f func(*message.ResetError)) { p.onReset = f }
 
 // A denial holds the connection for its time, but not when its peer has left.
-func TestDenialHolds(t *testing.T) {
-	p := &peer{}
+func TestDenialWaitDelay(t *testing.T) {
+	p := &fakeConn{}
 	start := time.Now()
-	(&Denial{Delay: 30 * time.Millisecond}).Hold(p)
+	(&Denial{Delay: 30 * time.Millisecond}).WaitDelay(p)
 	if took := time.Since(start); took < 30*time.Millisecond {
 		t.Errorf("held for %v", took)
 	}
-	if p.gone != nil {
+	if p.onReset != nil {
 		t.Error("it still listens")
 	}
 	held := make(chan struct{})
 	listens := make(chan func(*message.ResetError), 2)
 	go func() {
-		(&Denial{Delay: time.Hour}).Hold(resets(listens))
+		(&Denial{Delay: time.Hour}).WaitDelay(resetCallbackChan(listens))
 		close(held)
 	}()
 	(<-listens)(nil)
 	<-held
-	(&Denial{}).Hold(nil) // at once, whatever the connection
+	(&Denial{}).WaitDelay(nil) // at once, whatever the connection
 }
 
 // resets hands out what listens for the peer's end.
-type resets chan func(*message.ResetError)
+type resetCallbackChan chan func(*message.ResetError)
 
-func (r resets) OnReset(f func(*message.ResetError)) { r <- f }
+func (r resetCallbackChan) OnReset(f func(*message.ResetError)) { r <- f }
 
 func TestReplyIsTakenOnce(t *testing.T) {
 	var x Exchange

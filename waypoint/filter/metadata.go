@@ -12,33 +12,33 @@ import (
 //
 // Nearly all requests get two or three values and nobody reads them, so they are kept as a list; structs are made when somebody asks.
 type Metadata struct {
-	values  []value
-	structs []namespaced // made of values
+	values      []metadataEntry
+	structCache []namespaceStruct // made of values
 }
 
-type value struct {
+type metadataEntry struct {
 	namespace, key string
 	v              *structpb.Value
 }
 
-type namespaced struct {
+type namespaceStruct struct {
 	namespace string
 	s         *structpb.Struct
 }
 
 // keptValues is how many values Reset keeps the memory of: more than a chain's filters write.
-const keptValues = 16
+const maxRetainedValues = 16
 
 // Reset empties m. It keeps its memory for the next request.
 func (m *Metadata) Reset() {
 	if len(m.values) == 0 {
 		return
 	}
-	if cap(m.values) > keptValues {
+	if cap(m.values) > maxRetainedValues {
 		m.values = nil
 	}
 	clear(m.values)
-	m.values, m.structs = m.values[:0], nil
+	m.values, m.structCache = m.values[:0], nil
 }
 
 // IsEmpty reports whether m has no values.
@@ -46,19 +46,19 @@ func (m *Metadata) IsEmpty() bool { return len(m.values) == 0 }
 
 // CopyFrom replaces the contents of m with those of src. The values are shared.
 func (m *Metadata) CopyFrom(src *Metadata) {
-	m.values, m.structs = append(m.values[:0], src.values...), nil
+	m.values, m.structCache = append(m.values[:0], src.values...), nil
 }
 
 // Set writes one value. It is not copied: it may be shared by many requests, and nobody may change it.
 func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
-	m.structs = nil
+	m.structCache = nil
 	for i := range m.values {
 		if e := &m.values[i]; e.key == key && e.namespace == namespace {
 			e.v = v
 			return
 		}
 	}
-	m.values = append(m.values, value{namespace, key, v})
+	m.values = append(m.values, metadataEntry{namespace, key, v})
 }
 
 // SetString writes one string.
@@ -75,9 +75,9 @@ func (m *Metadata) Merge(namespace string, s *structpb.Struct) {
 
 // Struct returns what is in a namespace, nil if nothing is. It is not to be changed, and does not change with later values.
 func (m *Metadata) Struct(namespace string) *structpb.Struct {
-	for i := range m.structs {
-		if m.structs[i].namespace == namespace {
-			return m.structs[i].s
+	for i := range m.structCache {
+		if m.structCache[i].namespace == namespace {
+			return m.structCache[i].s
 		}
 	}
 	var s *structpb.Struct
@@ -92,7 +92,7 @@ func (m *Metadata) Struct(namespace string) *structpb.Struct {
 		s.Fields[e.key] = e.v
 	}
 	if s != nil {
-		m.structs = append(m.structs, namespaced{namespace, s})
+		m.structCache = append(m.structCache, namespaceStruct{namespace, s})
 	}
 	return s
 }
@@ -125,7 +125,7 @@ func (m *Metadata) Lookup(source telemetry.MetadataSource, namespace string, pat
 func (m *Metadata) Namespaces(yield func(namespace string, s *structpb.Struct) bool) {
 	for i := range m.values {
 		name := m.values[i].namespace
-		if first := slices.IndexFunc(m.values, func(e value) bool { return e.namespace == name }); first < i {
+		if first := slices.IndexFunc(m.values, func(e metadataEntry) bool { return e.namespace == name }); first < i {
 			continue
 		}
 		if !yield(name, m.Struct(name)) {

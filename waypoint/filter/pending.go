@@ -4,9 +4,9 @@ package filter
 // method Pending() *Pending, and so has the error that takes the place of one.
 type Pending struct {
 	// What is waited for, in words that complete "waits for".
-	What string
+	Description string
 	// Over tells whether it has come, or is known not to come for now. Any goroutine may call it.
-	Over func() bool
+	IsDone func() bool
 	// Holds: a push that needs the filter waits for it, too, though not for ever. Otherwise something serves meanwhile.
-	Holds bool
+	BlocksPush bool
 }

@@ -12,59 +12,59 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-const aRequest = "GET /productpage?u=test HTTP/1.1\r\nHost: productpage.bookinfo.svc.cluster.local:9080\r\n" +
+const sampleRequest = "GET /productpage?u=test HTTP/1.1\r\nHost: productpage.bookinfo.svc.cluster.local:9080\r\n" +
 	"User-Agent: curl/8.5.0\r\nAccept: */*\r\nAccept-Encoding: gzip, deflate\r\nX-Request-Id: 4f0a1b1e-6e1c-9d3f-8a51-3f1f9e1cb0c5\r\n" +
 	"X-Forwarded-Proto: http\r\nCookie: session=0123456789abcdef0123456789abcdef\r\n\r\n"
 
-const aResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 100\r\nDate: Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
+const sampleResponse = "HTTP/1.1 200 OK\r\nContent-Type: text/plain; charset=utf-8\r\nContent-Length: 100\r\nDate: Mon, 23 Nov 2026 18:00:00 GMT\r\n" +
 	"Server: gunicorn\r\n\r\n"
 
 // loop is a pair of connections on which the same exchange comes again and again.
-type loop struct {
-	server *ServerConn
-	client *ClientConn
-	down   *pollable
-	up     *pollable
-	get    []byte
-	resp   []byte
-	req    message.Head
-	answer message.Head
-	body   [200]byte
+type exchangeLoop struct {
+	server        *ServerConn
+	client        *ClientConn
+	down          *pollableConn
+	up            *pollableConn
+	requestBytes  []byte
+	responseBytes []byte
+	requestHead   message.Head
+	responseHead  message.Head
+	body          [200]byte
 }
 
-type pollable struct{ tape }
+type pollableConn struct{ memConn }
 
-func (p *pollable) Readable() bool { return len(p.in) > 0 }
+func (p *pollableConn) Readable() bool { return len(p.in) > 0 }
 
 // Write forgets: the tape would grow for ever.
-func (p *pollable) Write(b []byte) (int, error) { p.writes++; return len(b), nil }
+func (p *pollableConn) Write(b []byte) (int, error) { p.writes++; return len(b), nil }
 
-func newLoop() *loop {
-	l := &loop{down: &pollable{}, up: &pollable{}}
+func newExchangeLoop() *exchangeLoop {
+	l := &exchangeLoop{down: &pollableConn{}, up: &pollableConn{}}
 	l.server, l.client = newServerConn(l.down, Options{}), NewClientConn(l.up, Options{})
-	l.get = []byte(aRequest)
-	l.resp = append([]byte(aResponse), make([]byte, 100)...)
+	l.requestBytes = []byte(sampleRequest)
+	l.responseBytes = append([]byte(sampleResponse), make([]byte, 100)...)
 	return l
 }
 
-func (l *loop) exchange(t testing.TB) {
+func (l *exchangeLoop) runExchange(t testing.TB) {
 	fail := func(err error) {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	l.down.in = l.get
+	l.down.in = l.requestBytes
 	s, err := l.server.Next()
 	fail(err)
-	end, err := s.ReadHead(&l.req)
+	end, err := s.ReadHead(&l.requestHead)
 	fail(err)
 	u := l.client.Stream()
-	fail(u.WriteHead(&l.req, end))
-	l.up.in = l.resp
-	_, err = u.ReadHead(&l.answer)
+	fail(u.WriteHead(&l.requestHead, end))
+	l.up.in = l.responseBytes
+	_, err = u.ReadHead(&l.responseHead)
 	fail(err)
-	l.answer.Fields.Set(header.Server, "istio-envoy")
-	fail(s.WriteHead(&l.answer, false))
+	l.responseHead.Fields.Set(header.Server, "istio-envoy")
+	fail(s.WriteHead(&l.responseHead, false))
 	for {
 		n, err := u.Read(l.body[:])
 		if err == io.EOF {
@@ -81,9 +81,9 @@ func (l *loop) exchange(t testing.TB) {
 }
 
 // One exchange, read and written on both sides, costs the strings of its two heads, which are parts of a block that several heads share.
-func TestAllocations(t *testing.T) {
-	l := newLoop()
-	if n := testing.AllocsPerRun(1000, func() { l.exchange(t) }); n > 0 { // it is cut to an integer
+func TestExchangeAllocatesLessThanOnce(t *testing.T) {
+	l := newExchangeLoop()
+	if n := testing.AllocsPerRun(1000, func() { l.runExchange(t) }); n > 0 { // it is cut to an integer
 		t.Errorf("%v allocations for an exchange, want less than one", n)
 	}
 	if l.up.writes != l.down.writes || l.up.writes < 1000 {
@@ -93,19 +93,19 @@ func TestAllocations(t *testing.T) {
 
 // BenchmarkExchange is a GET through both codecs: two heads parsed, two written, a body of 100 bytes.
 func BenchmarkExchange(b *testing.B) {
-	l := newLoop()
+	l := newExchangeLoop()
 	b.ReportAllocs()
 	for b.Loop() {
-		l.exchange(b)
+		l.runExchange(b)
 	}
 }
 
 func BenchmarkParseRequest(b *testing.B) {
 	buf := getBuffer()
 	lim := Options{}
-	lim.fill(defaultMaxRequestHead)
+	lim.setDefaults(defaultMaxRequestHeaderBytes)
 	var h message.Head
-	in := []byte(aRequest)
+	in := []byte(sampleRequest)
 	b.ReportAllocs()
 	b.SetBytes(int64(len(in)))
 	for b.Loop() {
@@ -128,7 +128,7 @@ func BenchmarkChunkedBody(b *testing.B) {
 	b.ReportAllocs()
 	b.SetBytes(int64(len(body)))
 	for b.Loop() {
-		sc := newServerConn(&tape{in: body}, Options{})
+		sc := newServerConn(&memConn{in: body}, Options{})
 		s, _ := sc.Next()
 		if _, err := s.ReadHead(&message.Head{}); err != nil {
 			b.Fatal(err)

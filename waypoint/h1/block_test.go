@@ -12,46 +12,46 @@ import (
 )
 
 // blockTape is a tape that gives and takes blocks.
-type blockTape struct {
-	tape
-	r        *rand.Rand
-	given    int // blocks
-	received int
-	live     int // blocks that nobody has freed
+type blockConn struct {
+	memConn
+	rng           *rand.Rand
+	blocksRead    int // blocks
+	blocksWritten int
+	unfreedBlocks int // blocks that nobody has freed
 }
 
-type block struct {
-	p []byte
-	t *blockTape
+type testBlock struct {
+	data []byte
+	conn *blockConn
 }
 
-func (b *block) Bytes() []byte { return b.p }
-func (b *block) Free()         { b.t.live-- }
+func (b *testBlock) Bytes() []byte { return b.data }
+func (b *testBlock) Free()         { b.conn.unfreedBlocks-- }
 
-func (t *blockTape) ReadBlock(limit int64) (message.Block, error) {
-	n := min(len(t.in), 1+t.r.IntN(9000))
+func (t *blockConn) ReadBlock(limit int64) (message.Block, error) {
+	n := min(len(t.in), 1+t.rng.IntN(9000))
 	if n == 0 {
 		return nil, io.EOF
 	}
 	if int64(n) > limit {
 		return nil, nil //nolint:nilnil // as the interface says
 	}
-	b := &block{t.in[:n], t}
+	b := &testBlock{t.in[:n], t}
 	t.in = t.in[n:]
-	t.given++
-	t.live++
+	t.blocksRead++
+	t.unfreedBlocks++
 	return b, nil
 }
 
-func (t *blockTape) WriteBlock(b message.Block) error {
+func (t *blockConn) WriteBlock(b message.Block) error {
 	t.out = append(t.out, b.Bytes()...)
-	t.received++
+	t.blocksWritten++
 	b.Free()
 	return nil
 }
 
 // A body that passes in blocks is the body that passes in bytes, whatever frames it on either side.
-func TestBlocksAreTheBody(t *testing.T) {
+func TestBodyInBlocksIsUnchanged(t *testing.T) {
 	body := make([]byte, 100_000)
 	for i := range body {
 		body[i] = byte(i * 31 >> 3)
@@ -61,15 +61,15 @@ func TestBlocksAreTheBody(t *testing.T) {
 		fmt.Fprintf(&chunked, "%x\r\n%s\r\n", 50_000, body[i:i+50_000])
 	}
 	chunked.WriteString("0\r\n\r\n")
-	for name, answer := range map[string]string{
+	for name, response := range map[string]string{
 		"content-length": fmt.Sprintf("content-length: %d\r\n\r\n%s", len(body), body),
 		"chunked":        "transfer-encoding: chunked\r\n\r\n" + chunked.String(),
 		"until the end":  "\r\n" + string(body),
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(3, 4)) //nolint:gosec // repeatable
-			up := &blockTape{tape: tape{in: []byte("HTTP/1.1 200 OK\r\n" + answer)}, r: r}
-			down := &blockTape{tape: tape{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, r: r}
+			up := &blockConn{memConn: memConn{in: []byte("HTTP/1.1 200 OK\r\n" + response)}, rng: r}
+			down := &blockConn{memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: r}
 			cs := NewClientConn(up, Options{}).Stream()
 			ss, err := newServerConn(down, Options{}).Next()
 			if err != nil {
@@ -89,15 +89,15 @@ func TestBlocksAreTheBody(t *testing.T) {
 				t.Fatal(err)
 			}
 			down.out = nil
-			passBlocks(t, ss, cs)
+			copyBlocks(t, ss, cs)
 			if err := ss.CloseWrite(nil); err != nil {
 				t.Fatal(err)
 			}
-			if up.given < 5 || down.received < 5 || up.live != 0 {
-				t.Errorf("%d blocks were given, %d taken, %d never freed", up.given, down.received, up.live)
+			if up.blocksRead < 5 || down.blocksWritten < 5 || up.unfreedBlocks != 0 {
+				t.Errorf("%d blocks were given, %d taken, %d never freed", up.blocksRead, down.blocksWritten, up.unfreedBlocks)
 			}
 			// What went out is read back: the framing has to be right.
-			again := NewClientConn(&tape{in: down.out}, Options{}).Stream()
+			again := NewClientConn(&memConn{in: down.out}, Options{}).Stream()
 			if err := again.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -112,7 +112,7 @@ func TestBlocksAreTheBody(t *testing.T) {
 	}
 }
 
-func passBlocks(t *testing.T, dst, src message.Stream) {
+func copyBlocks(t *testing.T, dst, src message.Stream) {
 	buf := make([]byte, 700)
 	for {
 		b, err := src.(message.BlockReader).ReadBlock(math.MaxInt64)
@@ -139,16 +139,16 @@ func passBlocks(t *testing.T, dst, src message.Stream) {
 }
 
 // More than the content-length allows is refused in blocks as in bytes.
-func TestBlockBeyondTheLength(t *testing.T) {
-	c := &blockTape{r: rand.New(rand.NewPCG(1, 1)), tape: tape{}} //nolint:gosec // not for secrets
+func TestBlockBeyondContentLengthFails(t *testing.T) {
+	c := &blockConn{rng: rand.New(rand.NewPCG(1, 1)), memConn: memConn{}} //nolint:gosec // not for secrets
 	s := NewClientConn(c, Options{}).Stream()
 	h := message.Head{Method: "POST", Path: "/", Authority: "a"}
 	h.Fields.Append("content-length", "10000")
 	if err := s.WriteHead(&h, false); err != nil {
 		t.Fatal(err)
 	}
-	c.live = 1
-	if err := message.WriteBlock(s, &block{make([]byte, 10_001), c}); err == nil || !c.reset || c.live != 0 {
-		t.Errorf("%v, reset %v, %d blocks never freed", err, c.reset, c.live)
+	c.unfreedBlocks = 1
+	if err := message.WriteBlock(s, &testBlock{make([]byte, 10_001), c}); err == nil || !c.wasReset || c.unfreedBlocks != 0 {
+		t.Errorf("%v, reset %v, %d blocks never freed", err, c.wasReset, c.unfreedBlocks)
 	}
 }

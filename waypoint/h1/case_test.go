@@ -10,36 +10,36 @@ import (
 )
 
 // A request and its answer pass from one connection to another with their names as each side is set to write them.
-func TestCaseOfNames(t *testing.T) {
+func TestHeaderNameCase(t *testing.T) {
 	const (
-		request = "GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nx-foo: 2\r\nAccept: b\r\n\r\n"
-		answer  = "HTTP/1.1 200 OK\r\nX-Bar: 1\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
+		request  = "GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nx-foo: 2\r\nAccept: b\r\n\r\n"
+		response = "HTTP/1.1 200 OK\r\nX-Bar: 1\r\nETag: \"x\"\r\nContent-Length: 0\r\n\r\n"
 	)
 	for _, c := range []struct {
-		name         string
-		server       header.Case // what is said of the client's connection
-		client       header.Case // … of the endpoint's
-		sent, gotten string
+		name           string
+		server         header.CaseFormat // what is said of the client's connection
+		client         header.CaseFormat // … of the endpoint's
+		sent, received string
 	}{
-		{"lower case by default", header.Case{}, header.Case{},
+		{"lower case by default", header.CaseFormat{}, header.CaseFormat{},
 			"GET / HTTP/1.1\r\nhost: a\r\nx-foo: 1\r\nx-foo: 2\r\naccept: b\r\nx-new: n\r\n\r\n",
 			"HTTP/1.1 200 OK\r\nx-bar: 1\r\netag: \"x\"\r\nx-new: n\r\ncontent-length: 0\r\n\r\n"},
-		{"kept both ways", header.Case{Keep: true}, header.Case{Keep: true},
+		{"kept both ways", header.CaseFormat{Preserve: true}, header.CaseFormat{Preserve: true},
 			"GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nX-FOO: 2\r\nAccept: b\r\nx-new: n\r\n\r\n",
 			"HTTP/1.1 200 OK\r\nX-Bar: 1\r\nETag: \"x\"\r\nx-new: n\r\nContent-Length: 0\r\n\r\n"},
-		{"kept, and added names in proper case", header.Case{Keep: true, ProperAdded: true}, header.Case{},
+		{"kept, and added names in proper case", header.CaseFormat{Preserve: true, ProperCaseAdded: true}, header.CaseFormat{},
 			"GET / HTTP/1.1\r\nHost: a\r\nX-FOO: 1\r\nX-FOO: 2\r\nAccept: b\r\nX-New: n\r\n\r\n",
 			"HTTP/1.1 200 OK\r\nx-bar: 1\r\netag: \"x\"\r\nx-new: n\r\ncontent-length: 0\r\n\r\n"},
-		{"proper case towards clients", header.Case{Proper: true}, header.Case{},
+		{"proper case towards clients", header.CaseFormat{ProperCase: true}, header.CaseFormat{},
 			"GET / HTTP/1.1\r\nhost: a\r\nx-foo: 1\r\nx-foo: 2\r\naccept: b\r\nx-new: n\r\n\r\n",
 			"HTTP/1.1 200 OK\r\nX-Bar: 1\r\nEtag: \"x\"\r\nX-New: n\r\nContent-Length: 0\r\n\r\n"},
-		{"proper case towards endpoints", header.Case{}, header.Case{Proper: true},
+		{"proper case towards endpoints", header.CaseFormat{}, header.CaseFormat{ProperCase: true},
 			"GET / HTTP/1.1\r\nHost: a\r\nX-Foo: 1\r\nX-Foo: 2\r\nAccept: b\r\nX-New: n\r\n\r\n",
 			"HTTP/1.1 200 OK\r\nx-bar: 1\r\netag: \"x\"\r\nx-new: n\r\ncontent-length: 0\r\n\r\n"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			down, up := &tape{in: []byte(request)}, &tape{in: []byte(answer)}
-			_, s, h := exchangeOn(t, down, Options{Case: c.server})
+			down, up := &memConn{in: []byte(request)}, &memConn{in: []byte(response)}
+			_, s, h := startExchange(t, down, Options{Case: c.server})
 			if v, _ := h.Get("x-foo"); v != "1" {
 				t.Errorf("x-foo is %q within the proxy", v)
 			}
@@ -55,15 +55,15 @@ func TestCaseOfNames(t *testing.T) {
 			if got := string(up.out); got != c.sent {
 				t.Errorf("the endpoint gets\n%s\nwant\n%s", got, c.sent)
 			}
-			if got := string(down.out); got != c.gotten {
-				t.Errorf("the client gets\n%s\nwant\n%s", got, c.gotten)
+			if got := string(down.out); got != c.received {
+				t.Errorf("the client gets\n%s\nwant\n%s", got, c.received)
 			}
 		})
 	}
 }
 
 // Heads of answers may be a third longer than those of requests, or as long as the options say.
-func TestLongAnswerHeads(t *testing.T) {
+func TestResponseHeaderLimits(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		o       Options
@@ -72,13 +72,13 @@ func TestLongAnswerHeads(t *testing.T) {
 	}{
 		{"70 KiB", Options{}, 70 << 10, 1, true},
 		{"81 KiB", Options{}, 81 << 10, 1, false},
-		{"81 KiB where 90 may be", Options{MaxHeadBytes: 90 << 10}, 81 << 10, 1, true},
+		{"81 KiB where 90 may be", Options{MaxHeaderBytes: 90 << 10}, 81 << 10, 1, true},
 		{"101 fields", Options{}, 1, 101, false},
-		{"101 fields where 200 may be", Options{MaxFields: 200}, 1, 101, true},
+		{"101 fields where 200 may be", Options{MaxHeaderCount: 200}, 1, 101, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			head := "HTTP/1.1 204 OK\r\n" + strings.Repeat("a: "+strings.Repeat("x", c.size)+"\r\n", c.n) + "\r\n"
-			s := NewClientConn(&tape{in: []byte(head)}, c.o).Stream()
+			s := NewClientConn(&memConn{in: []byte(head)}, c.o).Stream()
 			err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true)
 			_, rerr := s.ReadHead(&message.Head{})
 			m := message.AsMalformed(rerr)

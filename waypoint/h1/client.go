@@ -24,29 +24,29 @@ type Waiter interface {
 // ClientConn is a connection to a backend, and the stream of one exchange after the other on it. It belongs to one goroutine between exchanges.
 type ClientConn struct {
 	stream
-	q       asked
-	interim int  // informational heads of this exchange
-	used    bool // there was an exchange
+	request      requestInfo
+	interimCount int  // informational heads of this exchange
+	used         bool // there was an exchange
 }
 
 // NewClientConn takes over a connection.
 func NewClientConn(c message.Conn, o Options) *ClientConn {
 	s := &ClientConn{}
-	s.init(c, &o, defaultMaxResponseHead)
+	s.init(c, &o, defaultMaxResponseHeaderBytes)
 	return s
 }
 
 // Stream begins an exchange. It is the same object each time; call Reusable before.
 func (s *ClientConn) Stream() message.Stream {
 	s.begin()
-	s.q, s.interim, s.used = asked{}, 0, true
+	s.request, s.interimCount, s.used = requestInfo{}, 0, true
 	return s
 }
 
 // Reusable tells whether a (further) exchange can begin: the last one is complete on both sides, neither side wants to close,
 // and nothing came since. It may be asked again when the connection has been idle; the answer changes when the backend closes.
 func (s *ClientConn) Reusable() bool {
-	if s.gone.Load() != nil || s.in.buf != nil || s.used && (!s.reuse || !s.Complete()) {
+	if s.resetErr.Load() != nil || s.in.buf != nil || s.used && (!s.keepAlive || !s.Complete()) {
 		return false
 	}
 	p, ok := s.conn.(Poller)
@@ -57,11 +57,11 @@ func (s *ClientConn) Reusable() bool {
 }
 
 // EndExchange gives back the memory of the exchange that is over, when nobody uses its stream any more.
-func (s *ClientConn) EndExchange() { s.in.unhold() }
+func (s *ClientConn) EndExchange() { s.in.releaseBudget() }
 
 // Complete tells whether the last exchange is over in order, on both sides: then the connection can be closed, and need not be reset.
 func (s *ClientConn) Complete() bool {
-	return s.gone.Load() == nil && s.complete() && s.out.err == nil
+	return s.resetErr.Load() == nil && s.isComplete() && s.out.err == nil
 }
 
 // WriteHead writes the request head: with path as the target, or the authority for CONNECT, and the authority as Host. It
@@ -69,15 +69,15 @@ func (s *ClientConn) Complete() bool {
 // that cannot be sent is an error, and nothing is sent. An extended CONNECT (HTTP/2's form of Upgrade,
 // RFC 8441) becomes a GET with Upgrade, as in Envoy.
 func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
-	if err := s.local(); err != nil {
+	if err := s.localResetErr(); err != nil {
 		return err
 	}
 	w := &s.out
 	switch {
 	case w.err != nil:
-		return s.why(w.err)
-	case w.headed:
-		return errTwoHeads
+		return s.explainError(w.err)
+	case w.headersWritten:
+		return errHeadersAlreadySent
 	}
 	method, target := h.Method, h.Path
 	switch {
@@ -86,49 +86,49 @@ func (s *ClientConn) WriteHead(h *message.Head, end bool) error {
 	case method == "CONNECT":
 		target = h.Authority
 	}
-	n, err := length(&h.Fields)
-	if err != nil || !header.ValidToken(method) || !visible(target) || !visible(h.Authority) {
-		return w.reject(errHead)
+	n, err := declaredLength(&h.Fields)
+	if err != nil || !header.ValidToken(method) || !isVisibleASCII(target) || !isVisibleASCII(h.Authority) {
+		return w.rejectHeaders(errInvalidHeaders)
 	}
-	s.q = asked{head: method == "HEAD", connect: method == "CONNECT", upgrade: h.Upgrade}
+	s.request = requestInfo{isHEAD: method == "HEAD", isCONNECT: method == "CONNECT", upgrade: h.Upgrade}
 
-	hw := w.head(h.Spelling)
+	hw := w.beginHeaders(h.NameCasing)
 	hw.b = append(hw.b, method...)
 	hw.b = append(hw.b, ' ')
 	hw.b = append(hw.b, target...)
 	hw.b = append(hw.b, " HTTP/1.1"...)
-	hw.end()
-	hw.field("host", h.Authority)
-	hw.fields(&h.Fields)
-	w.headed = true
+	hw.endLine()
+	hw.addField("host", h.Authority)
+	hw.addFields(&h.Fields)
+	w.headersWritten = true
 
-	other := s.q.connect || s.q.upgrade != ""
+	switchesProtocol := s.request.isCONNECT || s.request.upgrade != ""
 	switch {
-	case (end || other) && n > 0:
-		return w.reject(errTooShort)
-	case other:
+	case (end || switchesProtocol) && n > 0:
+		return w.rejectHeaders(errBodyTooShort)
+	case switchesProtocol:
 		w.kind, end, n = noBody, true, -1
-		if s.q.upgrade != "" {
-			hw.field("connection", "upgrade")
-			hw.field("upgrade", s.q.upgrade)
+		if s.request.upgrade != "" {
+			hw.addField("connection", "upgrade")
+			hw.addField("upgrade", s.request.upgrade)
 		}
 	case end:
 		w.kind = noBody
-		if n < 0 && !bodiless(method) {
+		if n < 0 && !isBodilessMethod(method) {
 			n = 0
 		}
 	case n >= 0:
-		w.kind = fixed
+		w.kind = fixedLength
 	default:
 		w.kind = chunked
 	}
-	w.left = n
+	w.remaining = n
 	w.done.Store(end)
-	return s.why(w.finishHead(&hw, n, end || h.Fields.Has(header.Expect)))
+	return s.explainError(w.finishHeaders(&hw, n, end || h.Fields.Has(header.Expect)))
 }
 
 // bodiless are the methods whose requests need not say that they have no body; the list is Envoy's.
-func bodiless(method string) bool {
+func isBodilessMethod(method string) bool {
 	switch method {
 	case "GET", "HEAD", "DELETE", "TRACE", "CONNECT":
 		return true
@@ -144,56 +144,56 @@ func bodiless(method string) bool {
 // while this call switches.
 func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	h.Reset()
-	if err = s.local(); err != nil {
+	if err = s.localResetErr(); err != nil {
 		return false, err
 	}
-	s.reuse = false
-	b, err := s.in.head(firstStatusLine)
+	s.keepAlive = false
+	b, err := s.in.readHeaderBlock(checkStatusLine)
 	var fr framing
 	if err == nil {
-		fr, err = parseResponse(b, s.in.buf, h, s.in.lim, s.q)
+		fr, err = parseResponse(b, s.in.buf, h, s.in.opts, s.request)
 	}
-	if err == nil && h.Informational() {
-		if s.interim++; s.interim > maxInterim {
-			err = bad("too many informational responses")
+	if err == nil && h.IsInformational() {
+		if s.interimCount++; s.interimCount > maxInterimResponses {
+			err = badRequest("too many informational responses")
 		}
 	}
 	if err != nil {
 		switch {
-		case s.interim == 0 && isTLS(s.in.unread()):
-			err = fromUpstream(bad(TLSRecord))
-		case err == io.EOF && s.interim > 0:
-			err = cutOff(err)
+		case s.interimCount == 0 && looksLikeTLS(s.in.unread()):
+			err = asBadGateway(badRequest(TLSRecordReason))
+		case err == io.EOF && s.interimCount > 0:
+			err = truncatedError(err)
 		case err == io.EOF:
-			err = lost(err)
+			err = connLostError(err)
 		default:
-			err = fromUpstream(err)
+			err = asBadGateway(err)
 		}
 		s.in.err = err
-		return false, s.why(err)
+		return false, s.explainError(err)
 	}
 	s.in.skip(len(b))
 	s.version = fr.version
-	if h.Informational() {
+	if h.IsInformational() {
 		return false, nil
 	}
-	end = s.in.begin(&fr)
-	if fr.kind == raw {
-		s.out.kind = raw
+	end = s.in.beginBody(&fr)
+	if fr.kind == rawBytes {
+		s.out.kind = rawBytes
 		s.out.done.Store(false)
 	}
-	s.reuse = fr.keepAlive
+	s.keepAlive = fr.keepAlive
 	return end, nil
 }
 
 // TLSRecord ends the reason of an answer that is one of TLS: mostly an alert, of a server that wants a handshake and not a request.
-const TLSRecord = "received a TLS record instead of HTTP"
+const TLSRecordReason = "received a TLS record instead of HTTP"
 
-func isTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
+func looksLikeTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
 
 // firstStatusLine refuses an answer whose first line, already there, is none: the rest may never come.
-func firstStatusLine(u []byte) error {
-	_, _, err := statusLine(u)
+func checkStatusLine(u []byte) error {
+	_, _, err := parseStatusLine(u)
 	return err
 }
 
@@ -201,7 +201,7 @@ func firstStatusLine(u []byte) error {
 func (s *ClientConn) Read(p []byte) (int, error) {
 	n, err := s.stream.Read(p)
 	if err != nil && err != io.EOF {
-		err = fromUpstream(err)
+		err = asBadGateway(err)
 	}
 	return n, err
 }

@@ -10,46 +10,46 @@ import (
 )
 
 // tcp is a real TCP connection as a message.Conn and a Poller.
-type tcp struct {
+type tcpConn struct {
 	*net.TCPConn
-	step int // if not 0, at most so many bytes are read at once
-	mu   sync.Mutex
-	gone func(*message.ResetError)
+	maxRead int // if not 0, at most so many bytes are read at once
+	mu      sync.Mutex
+	onReset func(*message.ResetError)
 }
 
-func (t *tcp) Read(p []byte) (int, error) {
-	if t.step > 0 && len(p) > t.step {
-		p = p[:t.step]
+func (t *tcpConn) Read(p []byte) (int, error) {
+	if t.maxRead > 0 && len(p) > t.maxRead {
+		p = p[:t.maxRead]
 	}
 	return t.TCPConn.Read(p)
 }
 
-func (t *tcp) Close() error { return t.TCPConn.Close() }
+func (t *tcpConn) Close() error { return t.TCPConn.Close() }
 
-func (t *tcp) Reset(message.ResetCode) {
+func (t *tcpConn) Reset(message.ResetCode) {
 	_ = t.SetLinger(0)
 	_ = t.TCPConn.Close()
 }
 
-func (t *tcp) OnReset(f func(*message.ResetError)) {
+func (t *tcpConn) OnReset(f func(*message.ResetError)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.gone = f
+	t.onReset = f
 }
 
 // reset does what an HTTP/2 engine does when RST_STREAM comes.
-func (t *tcp) reset(e *message.ResetError) {
+func (t *tcpConn) simulateReset(e *message.ResetError) {
 	t.mu.Lock()
-	f := t.gone
-	t.gone = nil
+	f := t.onReset
+	t.onReset = nil
 	t.mu.Unlock()
 	f(e)
 }
 
-func (t *tcp) Readable() bool { return Poll(t.TCPConn) }
+func (t *tcpConn) Readable() bool { return Poll(t.TCPConn) }
 
 // pair is a connection: our side and the peer's.
-func pair(t testing.TB) (*tcp, *net.TCPConn) {
+func newTCPPair(t testing.TB) (*tcpConn, *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -60,43 +60,43 @@ func pair(t testing.TB) (*tcp, *net.TCPConn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ours, err := l.Accept()
+	local, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = peer.Close(); _ = ours.Close() })
-	return &tcp{TCPConn: ours.(*net.TCPConn)}, peer.(*net.TCPConn)
+	t.Cleanup(func() { _ = peer.Close(); _ = local.Close() })
+	return &tcpConn{TCPConn: local.(*net.TCPConn)}, peer.(*net.TCPConn)
 }
 
 // tape is a connection in memory, for benchmarks and fuzzing: it reads in, and counts writes into out.
-type tape struct {
-	in     []byte
-	step   int
-	out    []byte
-	writes int
-	ended  bool
-	reset  bool
+type memConn struct {
+	in       []byte
+	maxRead  int
+	out      []byte
+	writes   int
+	closed   bool
+	wasReset bool
 }
 
-func (c *tape) Read(p []byte) (int, error) {
+func (c *memConn) Read(p []byte) (int, error) {
 	if len(c.in) == 0 {
 		return 0, io.EOF
 	}
-	if c.step > 0 && len(p) > c.step {
-		p = p[:c.step]
+	if c.maxRead > 0 && len(p) > c.maxRead {
+		p = p[:c.maxRead]
 	}
 	n := copy(p, c.in)
 	c.in = c.in[n:]
 	return n, nil
 }
 
-func (c *tape) Write(p []byte) (int, error) {
+func (c *memConn) Write(p []byte) (int, error) {
 	c.writes++
 	c.out = append(c.out, p...)
 	return len(p), nil
 }
 
-func (c *tape) CloseWrite() error                 { c.ended = true; return nil }
-func (c *tape) Close() error                      { c.ended = true; return nil }
-func (c *tape) Reset(message.ResetCode)           { c.reset = true }
-func (c *tape) OnReset(func(*message.ResetError)) {}
+func (c *memConn) CloseWrite() error                 { c.closed = true; return nil }
+func (c *memConn) Close() error                      { c.closed = true; return nil }
+func (c *memConn) Reset(message.ResetCode)           { c.wasReset = true }
+func (c *memConn) OnReset(func(*message.ResetError)) {}

@@ -27,49 +27,49 @@ const (
 	detailOverload          = "overload"
 )
 
-func malformed(status int, details, reason string) *message.Malformed {
-	return &message.Malformed{Status: status, Details: details, Reason: reason}
+func newMalformedError(status int, details, reason string) *message.MalformedError {
+	return &message.MalformedError{Status: status, Details: details, Reason: reason}
 }
 
 // bad is a request that breaks the grammar.
-func bad(reason string) *message.Malformed {
-	return malformed(http.StatusBadRequest, detailCodec, reason)
+func badRequest(reason string) *message.MalformedError {
+	return newMalformedError(http.StatusBadRequest, detailCodec, reason)
 }
 
 // fromUpstream turns the verdict on a response into what the client gets for it: the fault is not the client's.
-func fromUpstream(err error) error {
+func asBadGateway(err error) error {
 	m := message.AsMalformed(err)
 	if m == nil {
 		return err
 	}
-	return &message.Malformed{Status: http.StatusBadGateway, Details: m.Details, Reason: m.Reason}
+	return &message.MalformedError{Status: http.StatusBadGateway, Details: m.Details, Reason: m.Reason}
 }
 
 // lost is a transport error, as a ResetError.
-func lost(err error) error {
+func connLostError(err error) error {
 	if r, ok := errors.AsType[*message.ResetError](err); ok {
 		return r
 	}
-	return &message.ResetError{Code: message.ConnectError, Lost: true, Cause: err}
+	return &message.ResetError{Code: message.ConnectError, ConnLost: true, Cause: err}
 }
 
 // cutOff is a transport error inside a message: io.ErrUnexpectedEOF is among its causes.
-func cutOff(err error) error {
+func truncatedError(err error) error {
 	switch {
 	case err == io.EOF:
-		return lost(io.ErrUnexpectedEOF)
+		return connLostError(io.ErrUnexpectedEOF)
 	case message.AsMalformed(err) != nil:
 		return err
 	}
-	return lost(fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err))
+	return connLostError(fmt.Errorf("%w: %w", io.ErrUnexpectedEOF, err))
 }
 
 // Misuse of a writer by our own code: the message could not be framed as its head says.
 var (
-	errNoHead   = errors.New("h1: body written before headers")
-	errTwoHeads = errors.New("h1: headers written after the final headers")
-	errEnded    = errors.New("h1: write after the end of the message")
-	errTooLong  = errors.New("h1: body longer than its content-length")
-	errTooShort = errors.New("h1: body shorter than its content-length")
-	errHead     = errors.New("h1: headers contain an invalid character or an invalid content-length")
+	errNoHeaders          = errors.New("h1: body written before headers")
+	errHeadersAlreadySent = errors.New("h1: headers written after the final headers")
+	errWriteAfterEnd      = errors.New("h1: write after the end of the message")
+	errBodyTooLong        = errors.New("h1: body longer than its content-length")
+	errBodyTooShort       = errors.New("h1: body shorter than its content-length")
+	errInvalidHeaders     = errors.New("h1: headers contain an invalid character or an invalid content-length")
 )

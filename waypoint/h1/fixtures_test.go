@@ -20,17 +20,17 @@ var update = flag.Bool("update", false, "rewrite the expectations in testdata")
 // a line with CRLF, ">> …" is without; both may have Go escapes), "----", and what was understood.
 //
 // Each case arrives twice over a real socket: at once, and byte by byte. Both must be understood alike.
-func TestFixtures(t *testing.T) {
+func TestParserFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) == 0 {
 		t.Fatal("no fixtures", err)
 	}
 	for _, file := range files {
-		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runFile(t, file) })
+		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) { runFixtureFile(t, file) })
 	}
 }
 
-func runFile(t *testing.T, file string) {
+func runFixtureFile(t *testing.T, file string) {
 	raw, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -45,10 +45,10 @@ func runFile(t *testing.T, file string) {
 		body, want, _ := strings.Cut(part, "\n----\n")
 		in, with := fixtureInput(t, body)
 		got := read(t, in, with, 0)
-		if slow := read(t, in, with, 1); verdicts(slow) != verdicts(got) {
+		if slow := read(t, in, with, 1); stripRejectionReasons(slow) != stripRejectionReasons(got) {
 			t.Errorf("%s: byte by byte it is\n%s\nat once it is\n%s", title, slow, got)
 		}
-		if apart := read(t, in, gathered+with, 1); verdicts(apart) != verdicts(got) {
+		if apart := read(t, in, incrementalOption+with, 1); stripRejectionReasons(apart) != stripRejectionReasons(got) {
 			t.Errorf("%s: with heads that are set aside until they are whole it is\n%s\nat once it is\n%s", title, apart, got)
 		}
 		parts[i+1] = body + "\n----\n" + got
@@ -64,7 +64,7 @@ func runFile(t *testing.T, file string) {
 }
 
 // verdicts leaves out why a message was refused: with one byte at a time another reason may be seen first.
-func verdicts(out string) string {
+func stripRejectionReasons(out string) string {
 	lines := strings.Split(out, "\n")
 	for i, l := range lines {
 		if strings.HasPrefix(l, "refused ") {
@@ -102,29 +102,29 @@ func fixtureOptions(with string) (o Options) {
 }
 
 // gathered is an option of readRequests: see gather.
-const gathered = "gathered "
+const incrementalOption = "gathered "
 
 // gather waits for a head as a server does that has thousands of connections.
-func gather(c *ServerConn) {
-	for !c.Ready() && c.Gather() { //nolint:revive // there is nothing else to do
+func awaitHeaders(c *ServerConn) {
+	for !c.HeadersReady() && c.ReadMore() { //nolint:revive // there is nothing else to do
 	}
 }
 
 // readRequests serves what arrives, answering each request with 200, and tells what it understood.
 func readRequests(t *testing.T, in []byte, with string, step int) string {
-	ours, peer := pair(t)
-	ours.step = step
+	local, peer := newTCPPair(t)
+	local.maxRead = step
 	go func() {
 		_, _ = peer.Write(in)
 		_ = peer.CloseWrite()
 		_, _ = io.Copy(io.Discard, peer)
 	}()
-	c := newServerConn(ours, fixtureOptions(with))
+	c := newServerConn(local, fixtureOptions(with))
 	defer c.Close()
 	var out strings.Builder
 	for {
-		if strings.Contains(with, gathered) {
-			gather(c)
+		if strings.Contains(with, incrementalOption) {
+			awaitHeaders(c)
 		}
 		s, err := c.Next()
 		if err != nil {
@@ -143,10 +143,10 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 			if h.Upgrade != "" {
 				out.WriteString(" upgrade to " + h.Upgrade)
 			}
-			describe(&out, s, &h, end)
+			describeMessage(&out, s, &h, end)
 		}
-		answer := message.Head{Status: 200}
-		if err = s.WriteHead(&answer, true); err != nil {
+		response := message.Head{Status: 200}
+		if err = s.WriteHead(&response, true); err != nil {
 			fmt.Fprintf(&out, "answer: %v\n", err)
 		}
 		if !c.Finish() {
@@ -158,13 +158,13 @@ func readRequests(t *testing.T, in []byte, with string, step int) string {
 
 // readResponse sends a request and tells what it understood of the answer.
 func readResponse(t *testing.T, in []byte, with string, step int) string {
-	ours, peer := pair(t)
-	ours.step = step
-	c := NewClientConn(ours, fixtureOptions(with))
-	defer func() { _ = ours.Close() }()
+	local, peer := newTCPPair(t)
+	local.maxRead = step
+	c := NewClientConn(local, fixtureOptions(with))
+	defer func() { _ = local.Close() }()
 	s := c.Stream()
 	req := message.Head{Method: "GET", Path: "/", Authority: "a"}
-	if m := strings.Fields(strings.TrimPrefix(with, gathered)); len(m) > 0 && m[0] == strings.ToUpper(m[0]) {
+	if m := strings.Fields(strings.TrimPrefix(with, incrementalOption)); len(m) > 0 && m[0] == strings.ToUpper(m[0]) {
 		req.Method = m[0]
 	}
 	if _, p, ok := strings.Cut(with, "upgrade "); ok {
@@ -192,17 +192,17 @@ func readResponse(t *testing.T, in []byte, with string, step int) string {
 		if h.Upgrade != "" {
 			out.WriteString(" upgrade to " + h.Upgrade)
 		}
-		if h.Informational() {
+		if h.IsInformational() {
 			describeFields(&out, &h)
 			continue
 		}
-		describe(&out, s, &h, end)
+		describeMessage(&out, s, &h, end)
 		break
 	}
 	cs := s.(*ClientConn)
-	again := cs.reuse && cs.complete() && cs.in.buf == nil
+	again := cs.keepAlive && cs.isComplete() && cs.in.buf == nil
 	if again {
-		n, err := ours.TCPConn.Read(make([]byte, 1)) // what Readable would find, the end apart
+		n, err := local.TCPConn.Read(make([]byte, 1)) // what Readable would find, the end apart
 		again = n == 0 && err == io.EOF
 	}
 	fmt.Fprintf(&out, "complete %v, the connection may be used again %v\n", cs.in.done.Load(), again)
@@ -216,7 +216,7 @@ func describeFields(out *strings.Builder, h *message.Head) {
 	}
 }
 
-func describe(out *strings.Builder, s message.Stream, h *message.Head, end bool) {
+func describeMessage(out *strings.Builder, s message.Stream, h *message.Head, end bool) {
 	if end {
 		out.WriteString(" end")
 	}
@@ -224,7 +224,7 @@ func describe(out *strings.Builder, s message.Stream, h *message.Head, end bool)
 	if end {
 		return
 	}
-	body, err := io.ReadAll(readerOf(s))
+	body, err := io.ReadAll(newCheckedReader(s))
 	fmt.Fprintf(out, "  body %q\n", body)
 	if err != nil {
 		describeError(out, err)
@@ -247,10 +247,10 @@ func describeError(out *strings.Builder, err error) {
 	}
 }
 
-type streamReader struct{ message.Stream }
+type checkedReader struct{ message.Stream }
 
 // Read checks on the way that Buffered told the truth about what follows.
-func (r streamReader) Read(p []byte) (int, error) {
+func (r checkedReader) Read(p []byte) (int, error) {
 	want, complete := r.Buffered()
 	n, err := r.Stream.Read(p)
 	if want > 0 && n == 0 || n > 0 && want > 0 && n < want && n < len(p) {
@@ -262,4 +262,4 @@ func (r streamReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
-func readerOf(s message.Stream) io.Reader { return streamReader{s} }
+func newCheckedReader(s message.Stream) io.Reader { return checkedReader{s} }

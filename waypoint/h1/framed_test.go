@@ -10,24 +10,24 @@ import (
 )
 
 // frames notes what is written as one.
-type frames struct {
-	blockTape
-	list []string
+type frameRecorder struct {
+	blockConn
+	frames []string
 }
 
-func (f *frames) WriteFramed(before, p []byte, b message.Block, after []byte) error {
-	f.list = append(f.list, string(slices.Concat(before, p, after)))
+func (f *frameRecorder) WriteFramed(before, p []byte, b message.Block, after []byte) error {
+	f.frames = append(f.frames, string(slices.Concat(before, p, after)))
 	if b != nil {
 		b.Free()
 	}
 	return nil
 }
 
-func (f *frames) Write(p []byte) (int, error) { return len(p), f.WriteFramed(nil, p, nil, nil) }
+func (f *frameRecorder) Write(p []byte) (int, error) { return len(p), f.WriteFramed(nil, p, nil, nil) }
 
 // A chunk leaves as one frame: its size, its data and its line end, and before the first one the head.
-func TestAChunkIsOneFrame(t *testing.T) {
-	f := &frames{blockTape: blockTape{tape: tape{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, r: rand.New(rand.NewPCG(1, 1))}}
+func TestChunkIsWrittenAsOneFrame(t *testing.T) {
+	f := &frameRecorder{blockConn: blockConn{memConn: memConn{in: []byte("GET / HTTP/1.1\r\nhost: a\r\n\r\n")}, rng: rand.New(rand.NewPCG(1, 1))}}
 	s, err := newServerConn(f, Options{}).Next()
 	if err != nil {
 		t.Fatal(err)
@@ -43,9 +43,9 @@ func TestAChunkIsOneFrame(t *testing.T) {
 	if _, err := s.Write([]byte(long)); err != nil {
 		t.Fatal(err)
 	}
-	f.live = 1
-	if err := message.WriteBlock(s, &block{[]byte(long), &f.blockTape}); err != nil || f.live != 0 {
-		t.Fatal(err, f.live)
+	f.unfreedBlocks = 1
+	if err := message.WriteBlock(s, &testBlock{[]byte(long), &f.blockConn}); err != nil || f.unfreedBlocks != 0 {
+		t.Fatal(err, f.unfreedBlocks)
 	}
 	if _, err := s.Write([]byte("short")); err != nil {
 		t.Fatal(err)
@@ -55,8 +55,8 @@ func TestAChunkIsOneFrame(t *testing.T) {
 	}
 	chunk := "4000\r\n" + long + "\r\n"
 	want := []string{"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n" + chunk, chunk, "5\r\nshort\r\n", "0\r\n\r\n"}
-	if !slices.Equal(f.list, want) {
-		for i, got := range f.list {
+	if !slices.Equal(f.frames, want) {
+		for i, got := range f.frames {
 			t.Errorf("frame %d has %d bytes: %.80q", i+1, len(got), got)
 		}
 	}

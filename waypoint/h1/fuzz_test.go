@@ -18,7 +18,7 @@ import (
 )
 
 // seed adds the bytes of the fixtures in files that match.
-func seed(f *testing.F, match string) {
+func addFixtureSeeds(f *testing.F, match string) {
 	files, _ := filepath.Glob("testdata/*.txt")
 	for _, file := range files {
 		raw, err := os.ReadFile(file)
@@ -34,13 +34,13 @@ func seed(f *testing.F, match string) {
 }
 
 // heard is all that was understood of a connection's bytes.
-func heard(in []byte, step int, o Options) string {
+func describeRequests(in []byte, step int, o Options) string {
 	var out strings.Builder
-	sc := newServerConn(&tape{in: in, step: step}, o)
+	sc := newServerConn(&memConn{in: in, maxRead: step}, o)
 	defer sc.Close()
 	for {
 		if step > 0 {
-			gather(sc)
+			awaitHeaders(sc)
 		}
 		s, err := sc.Next()
 		if err != nil {
@@ -54,12 +54,12 @@ func heard(in []byte, step int, o Options) string {
 		}
 		fmt.Fprintf(&out, "%s %q %q %q %q %v", h.Method, h.Scheme, h.Authority, h.Path, h.Upgrade, end)
 		describeFields(&out, &h)
-		body, err := io.ReadAll(readerOf(s))
+		body, err := io.ReadAll(newCheckedReader(s))
 		fmt.Fprintf(&out, "%q", body)
 		if err != nil {
 			out.WriteString("broken\n")
 		}
-		ok(s, &h, end)
+		respondOK(s, &h, end)
 		if !sc.Finish() {
 			out.WriteString("closed\n")
 			return out.String()
@@ -70,12 +70,12 @@ func heard(in []byte, step int, o Options) string {
 // FuzzRequests: whatever comes is understood alike in one piece and in small ones, and what was accepted is forwarded as a
 // message that is understood as the same.
 func FuzzRequests(f *testing.F) {
-	seed(f, "")
+	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
-		if at, bit := heard(in, 0, Options{}), heard(in, 3, Options{}); at != bit {
+		if at, bit := describeRequests(in, 0, Options{}), describeRequests(in, 3, Options{}); at != bit {
 			t.Fatalf("at once:\n%s\nin pieces:\n%s", at, bit)
 		}
-		sc := newServerConn(&tape{in: in}, Options{})
+		sc := newServerConn(&memConn{in: in}, Options{})
 		s, err := sc.Next()
 		if err != nil {
 			return
@@ -85,7 +85,7 @@ func FuzzRequests(f *testing.F) {
 		if err != nil {
 			return
 		}
-		wire := &tape{}
+		wire := &memConn{}
 		u := NewClientConn(wire, Options{}).Stream()
 		if err = u.WriteHead(&h, end); err != nil {
 			t.Fatalf("accepted, and cannot be sent on: %v\n%q", err, in)
@@ -93,7 +93,7 @@ func FuzzRequests(f *testing.F) {
 		if err = u.Flush(); err != nil {
 			t.Fatal(err)
 		}
-		s, err = newServerConn(&tape{in: wire.out}, Options{}).Next()
+		s, err = newServerConn(&memConn{in: wire.out}, Options{}).Next()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,13 +101,13 @@ func FuzzRequests(f *testing.F) {
 			t.Fatalf("what was sent on is refused: %v\n%q", err, wire.out)
 		}
 		h.Scheme = "" // is not sent
-		if n, err := length(&h.Fields); err == nil && n >= 0 {
+		if n, err := declaredLength(&h.Fields); err == nil && n >= 0 {
 			h.Fields.Set(header.ContentLength, fmt.Sprint(n)) // is sent without leading zeros
-		} else if end && !bodiless(h.Method) {
+		} else if end && !isBodilessMethod(h.Method) {
 			h.Fields.Set(header.ContentLength, "0") // is added
 		}
-		slices.SortStableFunc(h.Fields.All(), byName)
-		slices.SortStableFunc(again.Fields.All(), byName)
+		slices.SortStableFunc(h.Fields.All(), compareByName)
+		slices.SortStableFunc(again.Fields.All(), compareByName)
 		var a, b strings.Builder
 		describeFields(&a, &h)
 		describeFields(&b, &again)
@@ -117,14 +117,14 @@ func FuzzRequests(f *testing.F) {
 	})
 }
 
-func byName(a, b header.Field) int { return strings.Compare(a.Name, b.Name) }
+func compareByName(a, b header.Field) int { return strings.Compare(a.Name, b.Name) }
 
 // FuzzAgainstNetHTTP: what we accept, Go's server accepts with the same meaning. (Not the reverse: it takes bare LF and more.)
 func FuzzAgainstNetHTTP(f *testing.F) {
-	seed(f, "")
+	addFixtureSeeds(f, "")
 	f.Fuzz(func(t *testing.T, in []byte) {
-		sc := newServerConn(&tape{in: in}, Options{})
-		theirs := bufio.NewReader(bytes.NewReader(in))
+		sc := newServerConn(&memConn{in: in}, Options{})
+		stdReader := bufio.NewReader(bytes.NewReader(in))
 		if bytes.HasPrefix(in, []byte("\r\n")) {
 			return // Go's parser does not skip the empty line
 		}
@@ -138,10 +138,10 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			if err != nil || h.Method == "CONNECT" {
 				return
 			}
-			if badURL(h.Path) {
+			if mayBeInvalidURL(h.Path) {
 				return // Go wants targets to be valid URLs; we, like Envoy, visible ASCII
 			}
-			r, err := http.ReadRequest(theirs)
+			r, err := http.ReadRequest(stdReader)
 			if err != nil {
 				t.Fatalf("Go refuses: %v\n%q", err, in)
 			}
@@ -156,7 +156,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 					t.Fatalf("%s: %q, Go %q", fd.Name, fd.Value, r.Header.Values(fd.Name))
 				}
 			}
-			body, err := io.ReadAll(readerOf(s))
+			body, err := io.ReadAll(newCheckedReader(s))
 			want, wantErr := io.ReadAll(r.Body)
 			if err == nil && wantErr != nil {
 				if strings.Contains(wantErr.Error(), "trailer") {
@@ -170,7 +170,7 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 			if err != nil {
 				return
 			}
-			ok(s, &h, end)
+			respondOK(s, &h, end)
 			if !sc.Finish() {
 				return
 			}
@@ -179,16 +179,16 @@ func FuzzAgainstNetHTTP(f *testing.F) {
 }
 
 // badURL tells whether Go's URL parser may refuse a path that we take.
-func badURL(p string) bool {
+func mayBeInvalidURL(p string) bool {
 	return strings.ContainsAny(p, "%#[]^|{}\"<>\\`") || strings.HasPrefix(p, "//")
 }
 
 // FuzzResponses: as FuzzRequests, for answers; and Go's client understands what we accept in the same way.
 func FuzzResponses(f *testing.F) {
-	seed(f, "response")
+	addFixtureSeeds(f, "response")
 	f.Fuzz(func(t *testing.T, in []byte) {
-		hear := func(step int) (message.Head, string, error) {
-			s := NewClientConn(&tape{in: in, step: step}, Options{}).Stream()
+		parse := func(step int) (message.Head, string, error) {
+			s := NewClientConn(&memConn{in: in, maxRead: step}, Options{}).Stream()
 			if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 				t.Fatal(err)
 			}
@@ -198,18 +198,18 @@ func FuzzResponses(f *testing.F) {
 				if err != nil {
 					return h, "", err
 				}
-				if h.Informational() {
+				if h.IsInformational() {
 					continue
 				}
 				if end {
 					return h, "", nil
 				}
-				body, err := io.ReadAll(readerOf(s))
+				body, err := io.ReadAll(newCheckedReader(s))
 				return h, string(body), err
 			}
 		}
-		h, body, err := hear(0)
-		h2, body2, err2 := hear(3)
+		h, body, err := parse(0)
+		h2, body2, err2 := parse(3)
 		if (err == nil) != (err2 == nil) || h.Status != h2.Status && err == nil || body != body2 {
 			t.Fatalf("%v %q %v, in pieces %v %q %v", h, body, err, h2, body2, err2)
 		}
@@ -247,22 +247,22 @@ func FuzzChunks(f *testing.F) {
 	f.Add([]byte("10\r\n0123456789abcdef\r\n0"), uint8(2))
 	f.Fuzz(func(t *testing.T, in []byte, step uint8) {
 		decode := func(step int) (out []byte, state chunkState, bad bool) {
-			var d chunks
+			var d chunkDecoder
 			for rest := in; len(rest) > 0; {
-				piece := rest[:min(step, len(rest))]
-				rest = rest[len(piece):]
-				for len(piece) > 0 {
-					data, left, err := d.next(piece, len(piece))
+				chunk := rest[:min(step, len(rest))]
+				rest = rest[len(chunk):]
+				for len(chunk) > 0 {
+					data, left, err := d.next(chunk, len(chunk))
 					if err != nil {
 						return out, d.state, true
 					}
 					if d.state == inTrailers {
 						return out, d.state, false
 					}
-					if d.left < 0 {
+					if d.remaining < 0 {
 						t.Fatal("negative chunk")
 					}
-					out, piece = append(out, data...), left
+					out, chunk = append(out, data...), left
 				}
 			}
 			return out, d.state, false

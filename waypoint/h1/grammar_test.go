@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestAuthorities(t *testing.T) {
+func TestValidAuthority(t *testing.T) {
 	for want, list := range map[bool]string{
 		true:  "a a:0 a:65535 a:00080 azAZ09 -._~!$&'()*+;= 10.0.0.1:80 [::1] [::1]:1 [2001:db8::1]:65535",
 		false: ": :80 a: a:65536 a:000080 a:1:2 a:x @a a@ a/ ` { a[ [ [] [::1 [::1]: [::1]80 [::1]x80 [::1]:x [10.0.0.1] [fe80::1%eth0] [a]",
@@ -22,15 +22,15 @@ func TestAuthorities(t *testing.T) {
 }
 
 // understood is what becomes of a request: its scheme, authority and path and its fields, or why it is refused.
-func understood(t *testing.T, head string) string {
+func describeRequest(t *testing.T, head string) string {
 	t.Helper()
-	s, err := newServerConn(&tape{in: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).Next()
+	s, err := newServerConn(&memConn{in: []byte(strings.ReplaceAll(head+"||", "|", "\r\n"))}, Options{}).Next()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
-		return errorText(err)
+		return formatError(err)
 	}
 	text := h.Scheme + " " + h.Authority + " " + h.Path
 	for _, f := range h.Fields.All() {
@@ -39,7 +39,7 @@ func understood(t *testing.T, head string) string {
 	return strings.TrimSpace(text)
 }
 
-func TestRequestHeads(t *testing.T) {
+func TestParseRequestHeaders(t *testing.T) {
 	const (
 		get       = "GET / HTTP/1.1|Host: a|"
 		noVersion = "refused 400: request line does not end with an HTTP version"
@@ -83,26 +83,26 @@ func TestRequestHeads(t *testing.T) {
 		get + "Connection: a,b,c,d,e,f,g,h,i,,|I: 1":    "a /",
 		get + "Upgrade: a|Upgrade: b|Connection: te|A:": "a / a=",
 	} {
-		if got := understood(t, head); got != want {
+		if got := describeRequest(t, head); got != want {
 			t.Errorf("%q: %q, want %q", head, got, want)
 		}
 	}
 }
 
-func TestStatusLines(t *testing.T) {
+func TestParseStatusLine(t *testing.T) {
 	for line, want := range map[string]int{
 		"HTTP/1.1 100\r\n": 100, "HTTP/1.0 599 \r\n": 599, "HTTP/1.1 234 a\tb\r\n": 234,
 		"HTTP/1.1 099\r\n": 0, "HTTP/1.1 600\r\n": 0, "HTTP/1.1 20\r\n": 0, "HTTP/1.1 2000\r\n": 0, "HTTP/1.1 200x\r\n": 0,
 		"HTTP/1.1 1:0\r\n": 0, "HTTP/1.1 10:\r\n": 0, "HTTP/1.1 200 \n": 0, "\n": 0, "\r\n": 0,
 	} {
-		if got, _, err := statusLine([]byte(line)); got != want || (err == nil) != (want != 0) {
+		if got, _, err := parseStatusLine([]byte(line)); got != want || (err == nil) != (want != 0) {
 			t.Errorf("%q: %d, %v", line, got, err)
 		}
 	}
 }
 
 // Each limit of the chunked coding admits what is at it, and refuses one more.
-func TestChunksAtTheirLimits(t *testing.T) {
+func TestChunkedCodingLimits(t *testing.T) {
 	line := func(n int) string { return "1;" + strings.Repeat("e", n-len("1;\r")) + "\r\nx\r\n" } // costs n-18
 	full := strings.Repeat(line(1018), 16)
 	for _, c := range []struct {
@@ -126,8 +126,8 @@ func TestChunksAtTheirLimits(t *testing.T) {
 		{"no LF behind the data", "1\r\nx\rx", -1},
 		{"no CR behind the data", "1\r\nxx\n", -1},
 	} {
-		_, s, _ := exchangeOn(t, &tape{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + c.body + "0\r\n\r\n")}, Options{})
-		n, err := io.Copy(io.Discard, readerOf(s))
+		_, s, _ := startExchange(t, &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n" + c.body + "0\r\n\r\n")}, Options{})
+		n, err := io.Copy(io.Discard, newCheckedReader(s))
 		if message.AsMalformed(err) != nil {
 			n, err = -1, nil
 		}
@@ -138,11 +138,11 @@ func TestChunksAtTheirLimits(t *testing.T) {
 }
 
 // The texts of heads share blocks of memory, and none is changed by those after it.
-func TestTextsStayAsTheyWere(t *testing.T) {
+func TestArenaStringsAreImmutable(t *testing.T) {
 	var got, want []string
 	for n := range 300 {
 		p := []byte(strings.Repeat(string(rune('a'+n%26)), n*4))
-		got, want = append(got, textOf(p)), append(want, string(p))
+		got, want = append(got, arenaString(p)), append(want, string(p))
 		clear(p)
 	}
 	for i := range got {

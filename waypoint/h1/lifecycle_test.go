@@ -15,7 +15,7 @@ import (
 )
 
 // serve answers with what handle writes, until the connection ends; the result is how.
-func serve(c message.Conn, o Options, handle func(message.Stream, *message.Head, bool)) <-chan error {
+func startServer(c message.Conn, o Options, handle func(message.Stream, *message.Head, bool)) <-chan error {
 	ended := make(chan error, 1)
 	go func() {
 		sc := newServerConn(c, o)
@@ -45,9 +45,11 @@ func serve(c message.Conn, o Options, handle func(message.Stream, *message.Head,
 	return ended
 }
 
-func ok(s message.Stream, _ *message.Head, _ bool) { _ = s.WriteHead(&message.Head{Status: 200}, true) }
+func respondOK(s message.Stream, _ *message.Head, _ bool) {
+	_ = s.WriteHead(&message.Head{Status: 200}, true)
+}
 
-func wait(t *testing.T, ended <-chan error) error {
+func waitForServer(t *testing.T, ended <-chan error) error {
 	t.Helper()
 	select {
 	case err := <-ended:
@@ -72,53 +74,53 @@ func readResponseFrom(t *testing.T, r *bufio.Reader, method string) http.Respons
 	return *resp
 }
 
-func TestHalfClosedClientGetsItsAnswer(t *testing.T) {
-	ours, peer := pair(t)
-	ended := serve(ours, Options{}, ok)
+func TestHalfClosedClientGetsResponse(t *testing.T) {
+	local, peer := newTCPPair(t)
+	ended := startServer(local, Options{}, respondOK)
 	_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	_ = peer.CloseWrite()
 	out, err := io.ReadAll(peer)
 	if err != nil || !strings.HasPrefix(string(out), "HTTP/1.1 200 OK\r\n") {
 		t.Errorf("%q, %v", out, err)
 	}
-	if err = wait(t, ended); err != io.EOF {
+	if err = waitForServer(t, ended); err != io.EOF {
 		t.Error(err)
 	}
 }
 
 // A line without CR is refused at once: its sender waits for an answer and will never send a CRLF.
-func TestRefusedBeforeTheHeadEnds(t *testing.T) {
+func TestInvalidRequestLineIsRejectedEarly(t *testing.T) {
 	for in, status := range map[string]int{
 		"GET / HTTP/1.1\nHost: a\n\n": 400, "GET /\r\n": 426, "GET / HTTP/1.0\r\n": 426, "HELO example.com\r\n": 400,
 	} {
-		ours, peer := pair(t)
-		ended := serve(ours, Options{}, ok)
+		local, peer := newTCPPair(t)
+		ended := startServer(local, Options{}, respondOK)
 		_, _ = io.WriteString(peer, in)
 		if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); resp.StatusCode != status || !resp.Close {
 			t.Errorf("%q: %d, close %v", in, resp.StatusCode, resp.Close)
 		}
 		_ = peer.Close()
-		if err := wait(t, ended); err != nil {
+		if err := waitForServer(t, ended); err != nil {
 			t.Error(err)
 		}
 	}
 }
 
-func TestPrefixComesFirst(t *testing.T) {
-	ours, peer := pair(t)
-	ended := serve(ours, Options{Prefix: []byte("GET /sniffed HT")}, func(s message.Stream, h *message.Head, _ bool) {
-		_ = s.WriteHead(&message.Head{Status: 200, Fields: fields("path: " + h.Path)}, true)
+func TestPrefixIsReadFirst(t *testing.T) {
+	local, peer := newTCPPair(t)
+	ended := startServer(local, Options{Prefix: []byte("GET /sniffed HT")}, func(s message.Stream, h *message.Head, _ bool) {
+		_ = s.WriteHead(&message.Head{Status: 200, Fields: parseFields("path: " + h.Path)}, true)
 	})
 	_, _ = io.WriteString(peer, "TP/1.1\r\nHost: a\r\n\r\n")
 	if resp := readResponseFrom(t, bufio.NewReader(peer), "GET"); resp.Header.Get("path") != "/sniffed" {
 		t.Error(resp)
 	}
 	_ = peer.Close()
-	_ = wait(t, ended)
+	_ = waitForServer(t, ended)
 }
 
 // A denied request with a small body costs no connection; one with a big body does, and still gets its answer.
-func TestUnreadBodies(t *testing.T) {
+func TestSmallUnreadBodyKeepsConnection(t *testing.T) {
 	for _, c := range []struct {
 		name, head string
 		body       int
@@ -129,8 +131,8 @@ func TestUnreadBodies(t *testing.T) {
 		{"never sent", "Content-Length: 10", 5, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ours, peer := pair(t)
-			ended := serve(ours, Options{}, ok)
+			local, peer := newTCPPair(t)
+			ended := startServer(local, Options{}, respondOK)
 			_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\n"+c.head+"\r\n\r\n")
 			sent := make(chan struct{})
 			go func() {
@@ -142,7 +144,7 @@ func TestUnreadBodies(t *testing.T) {
 				t.Error(resp.Status)
 			}
 			if !c.keep {
-				if err := wait(t, ended); err != nil {
+				if err := waitForServer(t, ended); err != nil {
 					t.Error(err)
 				}
 				return
@@ -153,14 +155,14 @@ func TestUnreadBodies(t *testing.T) {
 				t.Error(resp.Status)
 			}
 			_ = peer.Close()
-			_ = wait(t, ended)
+			_ = waitForServer(t, ended)
 		})
 	}
 }
 
-func TestCloseAfter(t *testing.T) {
-	ours, peer := pair(t)
-	sc := newServerConn(ours, Options{})
+func TestCloseAfterClosesConnection(t *testing.T) {
+	local, peer := newTCPPair(t)
+	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	s, err := sc.Next()
 	if err != nil {
@@ -171,7 +173,7 @@ func TestCloseAfter(t *testing.T) {
 		t.Fatal(err)
 	}
 	sc.CloseAfter()
-	ok(s, h, true)
+	respondOK(s, h, true)
 	if sc.Finish() {
 		t.Error("kept")
 	}
@@ -182,13 +184,13 @@ func TestCloseAfter(t *testing.T) {
 
 // An answer that comes before an upload is over says that the connection ends with it, whether somebody has begun to read the body or not: a client that
 // kept it would lose its next request.
-func TestAnswerDuringAnUpload(t *testing.T) {
+func TestResponseDuringUploadClosesConnection(t *testing.T) {
 	for _, c := range []struct {
 		read  int  // of the 5 bytes that have come
 		close bool // they are not all
 	}{{read: 0, close: true}, {read: 2, close: true}, {read: 5, close: true}, {read: 5}} {
-		ours, peer := pair(t)
-		sc := newServerConn(ours, Options{})
+		local, peer := newTCPPair(t)
+		sc := newServerConn(local, Options{})
 		length := 5
 		if c.close {
 			length = 10 << 20
@@ -202,10 +204,10 @@ func TestAnswerDuringAnUpload(t *testing.T) {
 		if _, err = s.ReadHead(h); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := io.ReadFull(readerOf(s), make([]byte, c.read)); err != nil {
+		if _, err := io.ReadFull(newCheckedReader(s), make([]byte, c.read)); err != nil {
 			t.Fatal(err)
 		}
-		ok(s, h, true)
+		respondOK(s, h, true)
 		if resp := readResponseFrom(t, bufio.NewReader(peer), "POST"); resp.Close != c.close {
 			t.Errorf("%d bytes of %d read: close is %v", c.read, length, resp.Close)
 		}
@@ -215,26 +217,26 @@ func TestAnswerDuringAnUpload(t *testing.T) {
 }
 
 func TestIdleConnectionHoldsNoBuffer(t *testing.T) {
-	wire := &tape{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
-	sc, s, h := exchangeOn(t, wire, Options{})
-	if _, err := io.Copy(io.Discard, readerOf(s)); err != nil {
+	wire := &memConn{in: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\nhello")}
+	sc, s, h := startExchange(t, wire, Options{})
+	if _, err := io.Copy(io.Discard, newCheckedReader(s)); err != nil {
 		t.Fatal(err)
 	}
-	if sc.s.in.buf != nil {
+	if sc.current.in.buf != nil {
 		t.Error("a read buffer while the answer is awaited")
 	}
-	ok(s, h, true)
-	if !sc.Finish() || sc.s.in.buf != nil || sc.s.out.buf != nil {
+	respondOK(s, h, true)
+	if !sc.Finish() || sc.current.in.buf != nil || sc.current.out.buf != nil {
 		t.Error("a buffer while idle")
 	}
 }
 
-func TestUpgrade(t *testing.T) {
+func TestUpgradeThroughBothCodecs(t *testing.T) {
 	// client ── ours ══ backend: an upgrade through both sides, with bytes that both peers send too early.
-	clientSide, client := pair(t)
-	backendSide, backend := pair(t)
+	clientSide, client := newTCPPair(t)
+	backendSide, backend := newTCPPair(t)
 	up := NewClientConn(backendSide, Options{})
-	ended := serve(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) {
+	ended := startServer(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) {
 		if h.Upgrade != "websocket" || end {
 			t.Error(h, end)
 		}
@@ -248,11 +250,11 @@ func TestUpgrade(t *testing.T) {
 		if err := u.WriteHead(h, false); err != nil {
 			t.Error(err)
 		}
-		answer := &message.Head{}
-		if end, err := u.ReadHead(answer); err != nil || end || answer.Upgrade != "websocket" {
-			t.Error(err, end, answer)
+		response := &message.Head{}
+		if end, err := u.ReadHead(response); err != nil || end || response.Upgrade != "websocket" {
+			t.Error(err, end, response)
 		}
-		if err := s.WriteHead(answer, false); err != nil {
+		if err := s.WriteHead(response, false); err != nil {
 			t.Error(err)
 		}
 		done := make(chan error)
@@ -290,16 +292,16 @@ func TestUpgrade(t *testing.T) {
 	if got, err := io.ReadAll(cr); string(got) != "welcome" || err != nil {
 		t.Errorf("the client got %q, %v", got, err)
 	}
-	_ = wait(t, ended)
+	_ = waitForServer(t, ended)
 	if up.Reusable() {
 		t.Error("an upgraded connection is used again")
 	}
 }
 
 func TestOnReset(t *testing.T) {
-	gone := &message.ResetError{Code: message.Cancel, Remote: true}
-	ours, peer := pair(t)
-	sc := newServerConn(ours, Options{})
+	resetErr := &message.ResetError{Code: message.Cancel, Remote: true}
+	local, peer := newTCPPair(t)
+	sc := newServerConn(local, Options{})
 	_, _ = io.WriteString(peer, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 5\r\n\r\n")
 	s, err := sc.Next()
 	if err != nil {
@@ -310,11 +312,11 @@ func TestOnReset(t *testing.T) {
 	}
 	calls := 0
 	s.OnReset(func(e *message.ResetError) {
-		if calls++; e != gone {
+		if calls++; e != resetErr {
 			t.Error(e)
 		}
 	})
-	ours.reset(gone)
+	local.simulateReset(resetErr)
 	if calls != 1 {
 		t.Error(calls, "calls")
 	}
@@ -322,8 +324,8 @@ func TestOnReset(t *testing.T) {
 	if calls != 2 {
 		t.Error("not called at once when it is too late")
 	}
-	_ = ours.TCPConn.Close()
-	if _, err = s.Read(make([]byte, 1)); !errors.Is(err, gone) {
+	_ = local.TCPConn.Close()
+	if _, err = s.Read(make([]byte, 1)); !errors.Is(err, resetErr) {
 		t.Error("Read:", err)
 	}
 	if sc.Finish() {
@@ -331,14 +333,14 @@ func TestOnReset(t *testing.T) {
 	}
 
 	// A reset by this side is not reported to itself.
-	ours, _ = pair(t)
-	c := NewClientConn(ours, Options{})
+	local, _ = newTCPPair(t)
+	c := NewClientConn(local, Options{})
 	s = c.Stream()
 	s.OnReset(func(*message.ResetError) { t.Error("called for an own reset") })
 	s.Reset(message.Cancel)
 	s.Reset(message.InternalError)
 	var r *message.ResetError
-	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel || r.Remote || r.Lost {
+	if _, err = s.Read(make([]byte, 1)); !errors.As(err, &r) || r.Code != message.Cancel || r.Remote || r.ConnLost {
 		t.Error(err)
 	}
 	if _, err = s.Write([]byte("x")); !errors.As(err, &r) || c.Reusable() {
@@ -346,7 +348,7 @@ func TestOnReset(t *testing.T) {
 	}
 }
 
-func TestIdleBackendConnection(t *testing.T) {
+func TestIdleConnectionReusable(t *testing.T) {
 	exchange := func(c *ClientConn, peer net.Conn) {
 		s := c.Stream()
 		if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
@@ -361,7 +363,7 @@ func TestIdleBackendConnection(t *testing.T) {
 		if c.Reusable() {
 			t.Error("usable before the body was read")
 		}
-		if b, err := io.ReadAll(readerOf(s)); string(b) != "ok" || err != nil {
+		if b, err := io.ReadAll(newCheckedReader(s)); string(b) != "ok" || err != nil {
 			t.Fatal(b, err)
 		}
 	}
@@ -371,8 +373,8 @@ func TestIdleBackendConnection(t *testing.T) {
 		"the backend half-closes":     func(p *net.TCPConn) { _ = p.CloseWrite() },
 		"the backend resets":          func(p *net.TCPConn) { _ = p.SetLinger(0); _ = p.Close() },
 	} {
-		ours, peer := pair(t)
-		c := NewClientConn(ours, Options{})
+		local, peer := newTCPPair(t)
+		c := NewClientConn(local, Options{})
 		if !c.Reusable() {
 			t.Error("fresh, and not usable")
 		}
@@ -390,7 +392,7 @@ func TestIdleBackendConnection(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}
-	c := NewClientConn(struct{ message.Conn }{&tape{in: []byte("HTTP/1.1 204 No Content\r\n\r\n")}}, Options{})
+	c := NewClientConn(struct{ message.Conn }{&memConn{in: []byte("HTTP/1.1 204 No Content\r\n\r\n")}}, Options{})
 	s := c.Stream()
 	if err := s.WriteHead(&message.Head{Method: "GET", Path: "/", Authority: "a"}, true); err != nil {
 		t.Fatal(err)
@@ -401,9 +403,9 @@ func TestIdleBackendConnection(t *testing.T) {
 }
 
 // An answer that comes before the request is whole is read, but the connection is done for.
-func TestEarlyResponse(t *testing.T) {
-	ours, peer := pair(t)
-	c := NewClientConn(ours, Options{})
+func TestEarlyResponsePreventsReuse(t *testing.T) {
+	local, peer := newTCPPair(t)
+	c := NewClientConn(local, Options{})
 	s := c.Stream()
 	if err := s.WriteHead(&message.Head{Method: "POST", Path: "/", Authority: "a"}, false); err != nil {
 		t.Fatal(err)
@@ -423,16 +425,16 @@ func TestEarlyResponse(t *testing.T) {
 }
 
 // A client that sends half a head and then nothing costs the bytes that it has sent.
-func TestHalfAHead(t *testing.T) {
-	conn := &tape{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), step: 20}
+func TestPartialHeadersHoldNoBuffer(t *testing.T) {
+	conn := &memConn{in: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 20}
 	c := newServerConn(conn, Options{})
-	if c.Ready() || !c.Gather() || c.Ready() {
+	if c.HeadersReady() || !c.ReadMore() || c.HeadersReady() {
 		t.Fatal("half a head is taken for a whole one")
 	}
-	if !c.Begun() || c.s.in.buf != nil {
-		t.Errorf("begun %v, buffer %v", c.Begun(), c.s.in.buf)
+	if !c.HasPartialHeaders() || c.current.in.buf != nil {
+		t.Errorf("begun %v, buffer %v", c.HasPartialHeaders(), c.current.in.buf)
 	}
-	if !c.Gather() || !c.Ready() {
+	if !c.ReadMore() || !c.HeadersReady() {
 		t.Fatal("the head is whole, and not ready")
 	}
 	s, err := c.Next()

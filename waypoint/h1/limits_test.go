@@ -9,9 +9,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func readHeadOf(t testing.TB, in string, o Options) error {
+func readRequestHeaders(t testing.TB, in string, o Options) error {
 	t.Helper()
-	sc := newServerConn(&tape{in: []byte(in)}, o)
+	sc := newServerConn(&memConn{in: []byte(in)}, o)
 	s, err := sc.Next()
 	if err != nil {
 		t.Fatal(err)
@@ -20,16 +20,16 @@ func readHeadOf(t testing.TB, in string, o Options) error {
 	return err
 }
 
-func wantStatus(t testing.TB, what string, err error, status int, details string) {
+func checkStatus(t testing.TB, name string, err error, status int, details string) {
 	t.Helper()
 	m := message.AsMalformed(err)
 	if status == 0 && err == nil || m != nil && m.Status == status && m.Details == details {
 		return
 	}
-	t.Errorf("%s: %v (%+v), want %d %s", what, err, m, status, details)
+	t.Errorf("%s: %v (%+v), want %d %s", name, err, m, status, details)
 }
 
-func TestHeadLimits(t *testing.T) {
+func TestRequestHeaderLimits(t *testing.T) {
 	lines := func(n, size int) string {
 		var b strings.Builder
 		for i := range n {
@@ -55,15 +55,15 @@ func TestHeadLimits(t *testing.T) {
 		{name: "a target of 61 KiB", in: req("/"+strings.Repeat("p", 61<<10), ""), status: 431, details: "http1.headers_too_large"},
 		{name: "a head that never ends", in: "GET / HTTP/1.1\r\nx: " + strings.Repeat("v", 1<<20), status: 431, details: "http1.headers_too_large"},
 		{name: "space that never ends", in: req("/", "x:"+strings.Repeat(" ", 1<<20)+"\r\n"), status: 431, details: "http1.headers_too_large"},
-		{name: "own limits", in: req("/", lines(3, 1)), o: Options{MaxFields: 3}, status: 431, details: "http1.too_many_headers"},
-		{name: "own size", in: req("/", lines(3, 100)), o: Options{MaxHeadBytes: 200}, status: 431, details: "http1.headers_too_large"},
+		{name: "own limits", in: req("/", lines(3, 1)), o: Options{MaxHeaderCount: 3}, status: 431, details: "http1.too_many_headers"},
+		{name: "own size", in: req("/", lines(3, 100)), o: Options{MaxHeaderBytes: 200}, status: 431, details: "http1.headers_too_large"},
 	} {
-		err := readHeadOf(t, c.in, c.o)
-		wantStatus(t, c.name, err, c.status, c.details)
+		err := readRequestHeaders(t, c.in, c.o)
+		checkStatus(t, c.name, err, c.status, c.details)
 	}
 }
 
-func TestBodyLimits(t *testing.T) {
+func TestChunkAndTrailerLimits(t *testing.T) {
 	post := "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
 	for _, c := range []struct {
 		name    string
@@ -81,33 +81,33 @@ func TestBodyLimits(t *testing.T) {
 		{name: "trailers that never end", body: "0\r\nx: " + strings.Repeat("v", 1<<20), status: 431, details: "http1.headers_too_large"},
 	} {
 		for _, step := range []int{0, 1000} {
-			wire := &tape{in: []byte(post + c.body), step: step}
-			_, s, _ := exchangeOn(t, wire, Options{})
-			_, err := io.Copy(io.Discard, readerOf(s))
-			wantStatus(t, c.name, err, c.status, c.details)
+			wire := &memConn{in: []byte(post + c.body), maxRead: step}
+			_, s, _ := startExchange(t, wire, Options{})
+			_, err := io.Copy(io.Discard, newCheckedReader(s))
+			checkStatus(t, c.name, err, c.status, c.details)
 		}
 	}
 }
 
 // rooms is a Room of so many bytes.
-type rooms struct{ left int64 }
+type fakeBudget struct{ available int64 }
 
-func (r *rooms) Hold(n int64) bool {
-	if n > r.left {
+func (r *fakeBudget) Hold(n int64) bool {
+	if n > r.available {
 		return false
 	}
-	r.left -= n
+	r.available -= n
 	return true
 }
 
-func (r *rooms) Release(n int64) { r.left += n }
+func (r *fakeBudget) Release(n int64) { r.available += n }
 
 // Long heads take room while their exchange lasts, and one that finds none is refused; a connection that is kept holds nothing.
-func TestLongHeadsTakeRoom(t *testing.T) {
+func TestLargeHeadersUseBudget(t *testing.T) {
 	const size = 60 << 10
 	long := "GET / HTTP/1.1\r\nHost: a\r\nx: " + strings.Repeat("v", 50<<10) + "\r\n\r\n"
-	r := &rooms{left: size}
-	sc := newServerConn(&tape{in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), step: 1000}, Options{Room: r})
+	r := &fakeBudget{available: size}
+	sc := newServerConn(&memConn{in: []byte(long + long + "GET / HTTP/1.1\r\nHost: a\r\n\r\n"), maxRead: 1000}, Options{Budget: r})
 	for i := range 3 {
 		s, err := sc.Next()
 		if err == nil {
@@ -117,11 +117,11 @@ func TestLongHeadsTakeRoom(t *testing.T) {
 			t.Fatal(i, err)
 		}
 		if i == 0 {
-			if r.left == size {
+			if r.available == size {
 				t.Error("a long head takes no room")
 			}
-			err := readHeadOf(t, long, Options{Room: r})
-			wantStatus(t, "no room", err, 503, detailOverload)
+			err := readRequestHeaders(t, long, Options{Budget: r})
+			checkStatus(t, "no room", err, 503, detailOverload)
 		}
 		if err := s.WriteHead(&message.Head{Status: 200}, true); err != nil {
 			t.Fatal(err)
@@ -130,7 +130,7 @@ func TestLongHeadsTakeRoom(t *testing.T) {
 			t.Fatal("the connection was closed")
 		}
 	}
-	if sc.s.in.buf != nil || r.left != size {
-		t.Errorf("%d bytes are held for nothing", size-r.left)
+	if sc.current.in.buf != nil || r.available != size {
+		t.Errorf("%d bytes are held for nothing", size-r.available)
 	}
 }

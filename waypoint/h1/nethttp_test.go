@@ -17,7 +17,7 @@ import (
 )
 
 // relay is the smallest proxy: a request from s goes to up, the answer comes back, bodies stream both ways at once.
-func relay(t *testing.T, s message.Stream, h *message.Head, end bool, up *ClientConn) {
+func proxyRequest(t *testing.T, s message.Stream, h *message.Head, end bool, up *ClientConn) {
 	if !up.Reusable() {
 		t.Error("the backend connection is not reusable")
 		s.Reset(message.InternalError)
@@ -39,23 +39,23 @@ func relay(t *testing.T, s message.Stream, h *message.Head, end bool, up *Client
 		}
 		sent <- err
 	}()
-	answer := &message.Head{}
-	var over bool
+	response := &message.Head{}
+	var responseEnd bool
 	var err error
 	for {
-		if over, err = u.ReadHead(answer); err != nil {
+		if responseEnd, err = u.ReadHead(response); err != nil {
 			t.Error(err)
 			s.Reset(message.InternalError)
 			return
 		}
-		if err = s.WriteHead(answer, over); err != nil {
+		if err = s.WriteHead(response, responseEnd); err != nil {
 			t.Error(err)
 		}
-		if !answer.Informational() {
+		if !response.IsInformational() {
 			break
 		}
 	}
-	if !over {
+	if !responseEnd {
 		if _, err = io.Copy(s, u); err != nil {
 			t.Error(err)
 		}
@@ -70,7 +70,7 @@ func relay(t *testing.T, s message.Stream, h *message.Head, end bool, up *Client
 
 // TestBetweenNetHTTP puts the codec between Go's client and Go's server, over real sockets, with one backend connection for all
 // requests of a client connection.
-func TestBetweenNetHTTP(t *testing.T) {
+func TestProxyBetweenNetHTTPPeers(t *testing.T) {
 	backend := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
@@ -122,8 +122,8 @@ func TestBetweenNetHTTP(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			up := NewClientConn(&tcp{TCPConn: b.(*net.TCPConn)}, o)
-			ended := serve(&tcp{TCPConn: c.(*net.TCPConn)}, o, func(s message.Stream, h *message.Head, end bool) { relay(t, s, h, end, up) })
+			up := NewClientConn(&tcpConn{TCPConn: b.(*net.TCPConn)}, o)
+			ended := startServer(&tcpConn{TCPConn: c.(*net.TCPConn)}, o, func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
 			conns.Go(func() {
 				if err := <-ended; err != io.EOF {
 					t.Errorf("a connection ended before its client left: %v", err)
@@ -184,11 +184,11 @@ func TestBetweenNetHTTP(t *testing.T) {
 }
 
 // TestStreaming shows that bodies are not held back: each side waits for the other's last piece before it sends its next.
-func TestStreaming(t *testing.T) {
-	clientSide, client := pair(t)
-	backendSide, backend := pair(t)
+func TestBodiesAreStreamed(t *testing.T) {
+	clientSide, client := newTCPPair(t)
+	backendSide, backend := newTCPPair(t)
 	up := NewClientConn(backendSide, Options{})
-	serve(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) { relay(t, s, h, end, up) })
+	startServer(clientSide, Options{}, func(s message.Stream, h *message.Head, end bool) { proxyRequest(t, s, h, end, up) })
 	_, _ = io.WriteString(client, "POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\n0\r\n")
 	expect := func(c net.Conn, want string) {
 		t.Helper()

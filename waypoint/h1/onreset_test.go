@@ -9,8 +9,8 @@ import (
 
 // OnReset(nil) returns only when the function that it takes back does not run any more: what that function uses may be given to
 // another request then.
-func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
-	conn, _ := pair(t)
+func TestOnResetNilWaitsForRunningCallback(t *testing.T) {
+	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")})
 	s, err := sc.Next()
 	if err != nil {
@@ -22,7 +22,7 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 	}
 	running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	s.OnReset(func(*message.ResetError) { close(running); <-release })
-	go conn.reset(&message.ResetError{Remote: true})
+	go conn.simulateReset(&message.ResetError{Remote: true})
 	<-running
 	go func() { s.OnReset(nil); close(returned) }()
 	select {
@@ -39,8 +39,8 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 }
 
 // A ServerConn that took over another connection knows nothing of the one before: not its end, not its reset, not its bytes.
-func TestResetForgetsTheConnectionBefore(t *testing.T) {
-	first, _ := pair(t)
+func TestResetClearsPreviousConnection(t *testing.T) {
+	first, _ := newTCPPair(t)
 	sc := newServerConn(first, Options{Prefix: []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\nGET /left HTTP/1.1\r\n")})
 	s, err := sc.Next()
 	if err != nil {
@@ -55,13 +55,13 @@ func TestResetForgetsTheConnectionBefore(t *testing.T) {
 	s.Reset(message.Cancel)
 	sc.Close()
 	sc.Reset(nil, Options{})
-	if first.gone != nil {
+	if first.onReset != nil {
 		t.Error("the connection before can still reach it")
 	}
 
-	second := &tape{in: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
+	second := &memConn{in: []byte("POST /second HTTP/1.1\r\nHost: b\r\nContent-Length: 0\r\n\r\n")}
 	sc.Reset(second, Options{})
-	if sc.s.in.buf != nil {
+	if sc.current.in.buf != nil {
 		t.Error("bytes of the connection before are still there")
 	}
 	if s, err = sc.Next(); err != nil {

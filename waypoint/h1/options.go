@@ -26,29 +26,29 @@ type Options struct {
 
 	// MaxHeadBytes bounds the heads that are read, and their trailers: target, names and values together (max_request_headers_kb,
 	// max_response_headers_kb). 0: Envoy's default, which is 60 KiB for requests and 80 KiB for responses.
-	MaxHeadBytes int
+	MaxHeaderBytes int
 
 	// MaxFields bounds the lines of a head that is read (max_headers_count). 0: 100, Envoy's default; the 101st is refused.
-	MaxFields int
+	MaxHeaderCount int
 
 	// Case says how names are written, and whether heads that are read remember it (header_key_format).
-	Case header.Case
+	Case header.CaseFormat
 
 	// Room is where buffers of more than 8 KiB are asked for; nil: they are there. A request without room is answered with 503.
-	Room Room
+	Budget Budget
 }
 
 // Room bounds the memory of long heads and trailers over many connections, for as long as their exchange lasts.
-type Room interface {
+type Budget interface {
 	// Hold reserves n bytes, or tells that there is no room.
 	Hold(n int64) bool
 	Release(n int64)
 }
 
 const (
-	defaultMaxRequestHead  = 60 << 10
-	defaultMaxResponseHead = 80 << 10
-	defaultMaxFields       = 100
+	defaultMaxRequestHeaderBytes  = 60 << 10
+	defaultMaxResponseHeaderBytes = 80 << 10
+	defaultMaxHeaderCount         = 100
 
 	// lineOverhead is what a line may add to its name and value (colon, spaces, CRLF) before the head as a whole is too
 	// long: Envoy's limit does not count it, but a buffer must end somewhere.
@@ -63,7 +63,7 @@ const (
 
 	// maxInterim is how many informational answers to one request are passed on: more than a few are never of use, and a backend could
 	// send them for ever. HTTP/2 has the same limit.
-	maxInterim = 16
+	maxInterimResponses = 16
 
 	// drainLimit is how much of an unread request body is read away to keep the connection: about what a client has
 	// in flight anyway when the answer reaches it. Beyond that a new connection is cheaper than the bytes.
@@ -74,14 +74,14 @@ const (
 )
 
 // fill puts the defaults in; that of a head is the caller's.
-func (o *Options) fill(defaultHead int) {
-	if o.MaxHeadBytes <= 0 {
-		o.MaxHeadBytes = defaultHead
+func (o *Options) setDefaults(defaultHeaderBytes int) {
+	if o.MaxHeaderBytes <= 0 {
+		o.MaxHeaderBytes = defaultHeaderBytes
 	}
-	if o.MaxFields <= 0 {
-		o.MaxFields = defaultMaxFields
+	if o.MaxHeaderCount <= 0 {
+		o.MaxHeaderCount = defaultMaxHeaderCount
 	}
 }
 
 // mostRaw is how long a head may be as it comes.
-func (o *Options) mostRaw() int { return o.MaxHeadBytes + (o.MaxFields+1)*lineOverhead }
+func (o *Options) maxWireBytes() int { return o.MaxHeaderBytes + (o.MaxHeaderCount+1)*lineOverhead }

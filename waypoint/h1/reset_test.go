@@ -9,7 +9,7 @@ import (
 
 // Who has reset a stream gets nothing of it any more, not even what has come already.
 func TestNothingIsReadAfterAReset(t *testing.T) {
-	conn, _ := pair(t)
+	conn, _ := newTCPPair(t)
 	sc := newServerConn(conn, Options{Prefix: []byte("POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 4\r\n\r\nbody")})
 	s, err := sc.Next()
 	if err != nil {

@@ -10,44 +10,44 @@ import (
 )
 
 // asked is what the request says about how its response is framed.
-type asked struct {
-	head, connect bool
-	upgrade       string
+type requestInfo struct {
+	isHEAD, isCONNECT bool
+	upgrade           string
 }
 
 // parseResponse reads a whole response head, b, into h; as parseRequest.
-func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q asked) (framing, error) {
-	fr := framing{answer: true}
-	status, version, err := statusLine(b)
+func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q requestInfo) (framing, error) {
+	fr := framing{isResponse: true}
+	status, version, err := parseStatusLine(b)
 	if err != nil {
 		return fr, err
 	}
 	h.Status, fr.version = status, version
 
-	c := collected{connection: connection{answer: true}}
-	if _, err = c.read(b, buf, 0, h, l); err != nil {
+	c := headerSummary{connectionOptions: connectionOptions{isResponse: true}}
+	if _, err = c.parseHeaders(b, buf, 0, h, l); err != nil {
 		return fr, err
 	}
-	if c.hosts > 0 {
+	if c.hostCount > 0 {
 		h.Fields.AppendID(header.Host, c.host) // means nothing in a response, and harms nothing
 	}
-	if fr.kind, fr.length, err = c.frame(version); err != nil {
+	if fr.kind, fr.length, err = c.bodyFraming(version); err != nil {
 		return fr, err
 	}
 	if version == message.HTTP11 {
-		fr.keepAlive = !c.connection.close
+		fr.keepAlive = !c.connectionOptions.close
 	} else {
-		fr.keepAlive = c.connection.keepAlive && !c.connection.close
+		fr.keepAlive = c.connectionOptions.keepAlive && !c.connectionOptions.close
 	}
 	h.Chunked = fr.kind == chunked
 	return fr, c.frameResponse(h, &fr, q)
 }
 
 // statusLine checks the first line of b: version SP status [SP reason] CRLF. Envoy takes other versions and any number.
-func statusLine(b []byte) (status int, v message.Version, err error) {
+func parseStatusLine(b []byte) (status int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
-		return 0, 0, bad("status line ends with LF instead of CRLF")
+		return 0, 0, badRequest("status line ends with LF instead of CRLF")
 	}
 	t := b[:eol-1]
 	switch {
@@ -56,65 +56,65 @@ func statusLine(b []byte) (status int, v message.Version, err error) {
 	case bytes.HasPrefix(t, []byte("HTTP/1.0 ")):
 		v = message.HTTP10
 	default:
-		return 0, 0, bad("the status line does not begin with HTTP/1.1 or HTTP/1.0")
+		return 0, 0, badRequest("the status line does not begin with HTTP/1.1 or HTTP/1.0")
 	}
 	t = t[len("HTTP/1.1 "):]
-	if len(t) < 3 || !digit(t[0]) || !digit(t[1]) || !digit(t[2]) || len(t) > 3 && t[3] != ' ' {
-		return 0, 0, bad("the status is not three digits")
+	if len(t) < 3 || !isDigit(t[0]) || !isDigit(t[1]) || !isDigit(t[2]) || len(t) > 3 && t[3] != ' ' {
+		return 0, 0, badRequest("the status is not three digits")
 	}
 	status = int(t[0]-'0')*100 + int(t[1]-'0')*10 + int(t[2]-'0')
 	if status < 100 || status > 599 {
-		return 0, 0, bad("the status is not between 100 and 599")
+		return 0, 0, badRequest("the status is not between 100 and 599")
 	}
 	if !header.ValidValue(t[3:]) {
-		return 0, 0, malformed(http.StatusBadRequest, detailInvalidCharacters, "control character in the reason phrase")
+		return 0, 0, newMalformedError(http.StatusBadRequest, detailInvalidCharacters, "control character in the reason phrase")
 	}
 	return status, v, nil
 }
 
 // frameResponse applies what the request and the status say about the body (RFC 9112, 6.3, rules 1, 2 and 8).
-func (c *collected) frameResponse(h *message.Head, fr *framing, q asked) error {
+func (c *headerSummary) frameResponse(h *message.Head, fr *framing, q requestInfo) error {
 	s := h.Status
 	switch {
 	case s == http.StatusSwitchingProtocols:
-		if q.upgrade == "" || c.upgrade == "" || c.upgrades > 1 || !token(q.upgrade, c.upgrade) {
-			return bad("101 response switches to a protocol that was not requested")
+		if q.upgrade == "" || c.upgrade == "" || c.upgradeCount > 1 || !hasToken(q.upgrade, c.upgrade) {
+			return badRequest("101 response switches to a protocol that was not requested")
 		}
 		if fr.kind == chunked || fr.length > 0 {
-			return malformed(http.StatusBadRequest, detailTENotAllowed, "101 response has a body")
+			return newMalformedError(http.StatusBadRequest, detailTENotAllowed, "101 response has a body")
 		}
 		h.Upgrade = c.upgrade
 		h.Fields.Del(header.ContentLength)
-		fr.kind, fr.length, fr.keepAlive = raw, 0, false
-	case q.connect && s >= 200 && s < 300:
+		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
+	case q.isCONNECT && s >= 200 && s < 300:
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding is not allowed in a response to CONNECT")
+			return newMalformedError(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding is not allowed in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // without meaning here (RFC 9110, 9.3.6)
-		fr.kind, fr.length, fr.keepAlive = raw, 0, false
+		fr.kind, fr.length, fr.keepAlive = rawBytes, 0, false
 	case s < 200 || s == 204:
 		// Envoy's strict_1xx_and_204_response_headers: a zero length is harmless, anything else is another message's body.
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding is not allowed in a 1xx or 204 response")
+			return newMalformedError(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding is not allowed in a 1xx or 204 response")
 		}
 		if fr.length > 0 {
-			return malformed(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length is not allowed in a 1xx or 204 response")
+			return newMalformedError(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length is not allowed in a 1xx or 204 response")
 		}
 		h.Fields.Del(header.ContentLength)
 		fr.kind, fr.length = noBody, 0
-	case q.head || s == 304:
+	case q.isHEAD || s == 304:
 		fr.kind, fr.length = noBody, 0
 	case fr.kind == noBody:
 		fr.kind, fr.keepAlive = untilEOF, false
 	}
-	if q.connect || q.upgrade != "" {
+	if q.isCONNECT || q.upgrade != "" {
 		fr.keepAlive = fr.keepAlive && s < 200 // refused: what the peer makes of bytes already sent is not known
 	}
 	return nil
 }
 
 // reason is the phrase that is written for a status, as Envoy writes it; an upstream's phrase is not kept.
-func reason(status int) string {
+func reasonPhrase(status int) string {
 	switch status {
 	case http.StatusRequestEntityTooLarge:
 		return "Payload Too Large"

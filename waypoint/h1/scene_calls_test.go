@@ -13,7 +13,7 @@ import (
 )
 
 // start does what a line with "!" says, and does not wait for it.
-func (sc *scene) start(line string) {
+func (sc *scene) startCall(line string) {
 	verb, arg, _ := strings.Cut(line, " ")
 	if verb == "wait" {
 		d, err := time.ParseDuration(arg)
@@ -27,18 +27,18 @@ func (sc *scene) start(line string) {
 	go func() {
 		result := sc.call(verb, arg)
 		if returned.Store(true); result != "ok" || waited.Load() {
-			sc.note("= %s: %v", verb, result)
+			sc.recordOutput("= %s: %v", verb, result)
 		}
 	}()
 	if synctest.Wait(); !returned.Load() {
-		sc.note("= %s waits", verb)
+		sc.recordOutput("= %s waits", verb)
 		waited.Store(true)
 	}
 }
 
 func (sc *scene) stream() message.Stream {
 	if sc.server != nil {
-		return &sc.server.s
+		return &sc.server.current
 	}
 	return sc.client
 }
@@ -49,81 +49,81 @@ func (sc *scene) call(verb, arg string) any {
 	case "head":
 		return sc.readHead()
 	case "read":
-		p := make([]byte, sc.number(arg))
+		p := make([]byte, sc.parseInt(arg))
 		n, err := s.Read(p)
 		if n == 0 && err != nil {
-			return errorText(err)
+			return formatError(err)
 		}
-		return strings.TrimSuffix(written(p[:n])+", "+errorText(err), ", ok")
+		return strings.TrimSuffix(formatBytes(p[:n])+", "+formatError(err), ", ok")
 	case "read-block":
-		b, err := sc.shared.ReadBlock(int64(sc.number(arg)))
+		b, err := sc.commonStream.ReadBlock(int64(sc.parseInt(arg)))
 		if b == nil {
-			return "none, " + errorText(err)
+			return "none, " + formatError(err)
 		}
 		defer b.Free()
-		return written(b.Bytes())
+		return formatBytes(b.Bytes())
 	case "buffered":
 		n, complete := s.Buffered()
 		return fmt.Sprintf("%d, complete %v", n, complete)
 	case "send":
-		return errorText(s.WriteHead(sc.headOf(strings.Fields(arg))))
+		return formatError(s.WriteHead(sc.parseHead(strings.Fields(arg))))
 	case "write":
-		p := sc.bytes(arg)
+		p := sc.parseBytes(arg)
 		n, err := s.Write(p)
 		if (err == nil && n != len(p)) || (err != nil && n != 0) {
-			return fmt.Sprint(n, " bytes, ", errorText(err))
+			return fmt.Sprint(n, " bytes, ", formatError(err))
 		}
-		return errorText(err)
+		return formatError(err)
 	case "write-block":
-		return errorText(sc.shared.WriteBlock(sc.newBlock(sc.bytes(arg))))
+		return formatError(sc.commonStream.WriteBlock(sc.newBlock(sc.parseBytes(arg))))
 	case "flush":
-		return errorText(s.Flush())
+		return formatError(s.Flush())
 	case "end":
-		return errorText(s.CloseWrite(nil))
+		return formatError(s.CloseWrite(nil))
 	case "version":
 		return s.Version()
 	case "stop-reading":
-		return sc.shared.StopReading()
+		return sc.commonStream.StopReading()
 	case "reset":
 		s.Reset(message.Cancel)
 	case "watch":
-		s.OnReset(func(e *message.ResetError) { sc.note("= told: %v", e) })
+		s.OnReset(func(e *message.ResetError) { sc.recordOutput("= told: %v", e) })
 	case "unwatch":
 		s.OnReset(nil)
 	default:
 		if sc.server != nil {
-			return sc.onServer(verb)
+			return sc.callServer(verb)
 		}
-		return sc.onClient(verb, arg)
+		return sc.callClient(verb, arg)
 	}
 	return "ok"
 }
 
-func (sc *scene) onServer(verb string) any {
+func (sc *scene) callServer(verb string) any {
 	c := sc.server
 	switch verb {
 	case "next":
 		_, err := c.Next()
-		return errorText(err)
+		return formatError(err)
 	case "request": // both
 		if _, err := c.Next(); err != nil {
-			return errorText(err)
+			return formatError(err)
 		}
 		return sc.readHead()
 	case "finish":
 		return map[bool]string{true: "kept", false: "over"}[c.Finish()]
 	case "ready":
-		return fmt.Sprintf("%v, begun %v", c.Ready(), c.Begun())
+		return fmt.Sprintf("%v, begun %v", c.HeadersReady(), c.HasPartialHeaders())
 	case "gather":
-		return c.Gather()
+		return c.ReadMore()
 	case "drain":
 		c.CloseAfter()
 	case "close-after":
-		c.s.CloseAfter()
+		c.current.CloseAfter()
 	case "hang-up":
-		c.s.HangUp()
+		c.current.HangUp()
 	case "turn-away":
-		c.s.TurnAway()
+		c.current.TurnAway()
 	case "take-over": // another connection
 		c.Close()
 		c.Reset(nil, Options{}) // as in a pool
@@ -135,7 +135,7 @@ func (sc *scene) onServer(verb string) any {
 	return "ok"
 }
 
-func (sc *scene) onClient(verb, arg string) any {
+func (sc *scene) callClient(verb, arg string) any {
 	c := sc.client
 	switch verb {
 	case "request": // a new exchange, and its head
@@ -152,23 +152,23 @@ func (sc *scene) onClient(verb, arg string) any {
 }
 
 func (sc *scene) readHead() string {
-	h := message.Head{Scheme: "stale", Fields: fields("stale: 1")}
+	h := message.Head{Scheme: "stale", Fields: parseFields("stale: 1")}
 	end, err := sc.stream().ReadHead(&h)
 	words := []string{cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Path, h.Upgrade, h.Connection}
 	for _, f := range h.Fields.All() {
 		words = append(words, f.Name+"="+f.Value)
 	}
 	if err != nil {
-		words = []string{h.Method, errorText(err)}
+		words = []string{h.Method, formatError(err)}
 	}
 	if end {
 		words = append(words, "end")
 	}
-	return strings.Trim(written([]byte(strings.Join(strings.Fields(strings.Join(words, " ")), " "))), `"`)
+	return strings.Trim(formatBytes([]byte(strings.Join(strings.Fields(strings.Join(words, " ")), " "))), `"`)
 }
 
 // headOf makes a head of a method or a status, "end", and fields.
-func (sc *scene) headOf(words []string) (h *message.Head, end bool) {
+func (sc *scene) parseHead(words []string) (h *message.Head, end bool) {
 	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
 	if status, err := strconv.Atoi(words[0]); err == nil {
 		h = &message.Head{Status: status}
@@ -178,15 +178,15 @@ func (sc *scene) headOf(words []string) (h *message.Head, end bool) {
 		case "end":
 			end = true
 		case ":protocol":
-			h.Upgrade = string(sc.bytes(value))
+			h.Upgrade = string(sc.parseBytes(value))
 		default:
-			h.Fields.Append(name, string(sc.bytes(value)))
+			h.Fields.Append(name, string(sc.parseBytes(value)))
 		}
 	}
 	return h, end
 }
 
-func errorText(err error) string {
+func formatError(err error) string {
 	if m := message.AsMalformed(err); m != nil {
 		return fmt.Sprintf("refused %d: %s", m.Status, m.Reason)
 	}

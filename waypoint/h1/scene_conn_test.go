@@ -25,7 +25,7 @@ type sceneConn struct {
 	onReset       func(*message.ResetError)
 }
 
-var errWire = errors.New("the wire is broken")
+var errConnBroken = errors.New("the wire is broken")
 
 func newSceneConn(sc *scene) *sceneConn {
 	c := &sceneConn{sc: sc}
@@ -33,7 +33,7 @@ func newSceneConn(sc *scene) *sceneConn {
 	return c
 }
 
-func (c *sceneConn) change(f func(*sceneConn)) {
+func (c *sceneConn) update(f func(*sceneConn)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	f(c)
@@ -41,36 +41,36 @@ func (c *sceneConn) change(f func(*sceneConn)) {
 }
 
 // peer does what a line with "*" says.
-func (c *sceneConn) peer(what string) {
-	verb, arg, _ := strings.Cut(what, " ")
+func (c *sceneConn) runPeerAction(description string) {
+	verb, arg, _ := strings.Cut(description, " ")
 	switch verb {
 	case "ends":
-		c.change(func(c *sceneConn) { c.inErr = io.EOF })
+		c.update(func(c *sceneConn) { c.inErr = io.EOF })
 	case "fails": // reading does
-		c.change(func(c *sceneConn) { c.inErr = errWire })
+		c.update(func(c *sceneConn) { c.inErr = errConnBroken })
 	case "aborts": // and only reading tells
-		c.change(func(c *sceneConn) { c.inErr = &message.ResetError{Code: message.RefusedStream, Remote: true} })
+		c.update(func(c *sceneConn) { c.inErr = &message.ResetError{Code: message.RefusedStream, Remote: true} })
 	case "breaks": // writing does, after so many writes
-		c.change(func(c *sceneConn) { c.outErr, c.writesLeft = errWire, c.sc.number(arg) })
+		c.update(func(c *sceneConn) { c.outErr, c.writesLeft = errConnBroken, c.sc.parseInt(arg) })
 	case "mends":
-		c.change(func(c *sceneConn) { c.outErr = nil })
+		c.update(func(c *sceneConn) { c.outErr = nil })
 	case "stutters":
-		c.change(func(c *sceneConn) { c.emptyReads = c.sc.number(arg) })
+		c.update(func(c *sceneConn) { c.emptyReads = c.sc.parseInt(arg) })
 	case "resets", "vanishes": // what has come can still be read
 		c.mu.Lock()
 		f := c.onReset
 		c.mu.Unlock()
 		if f != nil {
-			f(&message.ResetError{Code: message.Cancel, Remote: verb == "resets", Lost: verb == "vanishes"})
+			f(&message.ResetError{Code: message.Cancel, Remote: verb == "resets", ConnLost: verb == "vanishes"})
 		}
-		c.change(func(c *sceneConn) { c.inErr, c.outErr = errWire, errWire })
+		c.update(func(c *sceneConn) { c.inErr, c.outErr = errConnBroken, errConnBroken })
 	default:
-		c.sc.t.Fatal("unknown line ", what)
+		c.sc.t.Fatal("unknown line ", description)
 	}
 }
 
 // await is called with the lock held.
-func (c *sceneConn) await() error {
+func (c *sceneConn) awaitLocked() error {
 	for ; ; c.changed.Wait() {
 		switch {
 		case c.closed:
@@ -90,7 +90,7 @@ func (c *sceneConn) Read(p []byte) (int, error) {
 		c.emptyReads--
 		return 0, nil
 	}
-	err := c.await()
+	err := c.awaitLocked()
 	if err != nil {
 		return 0, err
 	}
@@ -99,7 +99,7 @@ func (c *sceneConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-func (c *sceneConn) send(what string) error {
+func (c *sceneConn) send(description string) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
@@ -110,12 +110,12 @@ func (c *sceneConn) send(what string) error {
 	case c.outErr != nil:
 		c.writesLeft--
 	}
-	c.sc.note("< %s", what)
+	c.sc.recordOutput("< %s", description)
 	return nil
 }
 
 func (c *sceneConn) Write(p []byte) (int, error) {
-	if err := c.send(written(p)); err != nil {
+	if err := c.send(formatBytes(p)); err != nil {
 		return 0, err
 	}
 	return len(p), nil
@@ -124,23 +124,23 @@ func (c *sceneConn) Write(p []byte) (int, error) {
 func (c *sceneConn) CloseWrite() error { return c.send("half-closed") }
 
 func (c *sceneConn) Close() error {
-	c.end("closed")
+	c.closeWith("closed")
 	return nil
 }
 
-func (c *sceneConn) Reset(code message.ResetCode) { c.end(fmt.Sprint("reset ", code)) }
+func (c *sceneConn) Reset(code message.ResetCode) { c.closeWith(fmt.Sprint("reset ", code)) }
 
-func (c *sceneConn) end(how string) {
-	c.change(func(c *sceneConn) {
+func (c *sceneConn) closeWith(how string) {
+	c.update(func(c *sceneConn) {
 		if !c.closed {
 			c.closed = true
-			c.sc.note("< %s", how)
+			c.sc.recordOutput("< %s", how)
 		}
 	})
 }
 
 func (c *sceneConn) OnReset(f func(*message.ResetError)) {
-	c.change(func(c *sceneConn) { c.onReset = f })
+	c.update(func(c *sceneConn) { c.onReset = f })
 }
 
 // sceneTunnel has all that a stream of HTTP/2 offers.
@@ -149,7 +149,7 @@ type sceneTunnel struct{ *sceneConn }
 func (c sceneTunnel) Await() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.await()
+	return c.awaitLocked()
 }
 
 func (c sceneTunnel) Readable() bool {
@@ -159,7 +159,7 @@ func (c sceneTunnel) Readable() bool {
 }
 
 func (c sceneTunnel) StopReading() bool {
-	c.change(func(c *sceneConn) { c.in, c.inErr = nil, io.ErrClosedPipe })
+	c.update(func(c *sceneConn) { c.in, c.inErr = nil, io.ErrClosedPipe })
 	return true
 }
 
@@ -167,7 +167,7 @@ func (c sceneTunnel) StopReading() bool {
 func (c sceneTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if err = c.await(); err == nil && int64(len(c.in)) <= limit {
+	if err = c.awaitLocked(); err == nil && int64(len(c.in)) <= limit {
 		b, c.in = c.sc.newBlock(c.in), nil
 	}
 	return b, err
@@ -175,34 +175,34 @@ func (c sceneTunnel) ReadBlock(limit int64) (b message.Block, err error) {
 
 func (c sceneTunnel) WriteBlock(b message.Block) error {
 	defer b.Free()
-	return c.send("block " + written(b.Bytes()))
+	return c.send("block " + formatBytes(b.Bytes()))
 }
 
 func (c sceneTunnel) WriteFramed(before, p []byte, b message.Block, after []byte) error {
-	what := "framed "
+	description := "framed "
 	if b != nil {
 		defer b.Free()
-		what = "framed block "
+		description = "framed block "
 	}
-	return c.send(what + written(bytes.Join([][]byte{before, p, after}, nil)))
+	return c.send(description + formatBytes(bytes.Join([][]byte{before, p, after}, nil)))
 }
 
 type sceneBlock struct {
-	sc *scene
-	p  []byte
+	sc   *scene
+	data []byte
 }
 
 func (sc *scene) newBlock(p []byte) message.Block {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.blocks++
+	sc.unfreedBlocks++
 	return sceneBlock{sc, p}
 }
 
-func (b sceneBlock) Bytes() []byte { return b.p }
+func (b sceneBlock) Bytes() []byte { return b.data }
 
 func (b sceneBlock) Free() {
 	b.sc.mu.Lock()
 	defer b.sc.mu.Unlock()
-	b.sc.blocks--
+	b.sc.unfreedBlocks--
 }

@@ -44,7 +44,7 @@ func TestScenes(t *testing.T) {
 		for i, want := range parts[1:] {
 			title, _, _ := strings.Cut(want, "\n")
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { parts[i+1] = playScene(t, want) })
+				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScene(t, want) })
 				if got := parts[i+1]; got != want && !*update {
 					t.Errorf("got\n%s\nwant\n%s", got, want)
 				}
@@ -59,7 +59,7 @@ func TestScenes(t *testing.T) {
 }
 
 // playScene returns the scene with the lines that came out.
-func playScene(t *testing.T, text string) string {
+func runScene(t *testing.T, text string) string {
 	var out []string
 	var sc *scene
 	for i, line := range strings.Split(text, "\n") {
@@ -76,41 +76,41 @@ func playScene(t *testing.T, text string) string {
 			}
 			sc = newScene(t, first, strings.Fields(rest))
 		case ">":
-			sc.conn.change(func(c *sceneConn) { c.in = append(c.in, sc.bytes(rest)...) })
+			sc.conn.update(func(c *sceneConn) { c.in = append(c.in, sc.parseBytes(rest)...) })
 		case "*":
-			sc.conn.peer(rest)
+			sc.conn.runPeerAction(rest)
 		case "!":
-			sc.start(rest)
+			sc.startCall(rest)
 		default:
 			continue // prose
 		}
-		out = append(out, sc.outcome()...)
+		out = append(out, sc.takeOutput()...)
 	}
 	sc.finish()
 	return strings.Join(out, "\n")
 }
 
 type scene struct {
-	t      *testing.T
-	conn   *sceneConn
-	server *ServerConn // or
-	client *ClientConn
-	shared *stream
-	room   rooms
-	size   int64 // of room
-	memory string
+	t              *testing.T
+	conn           *sceneConn
+	server         *ServerConn // or
+	client         *ClientConn
+	commonStream   *stream
+	budget         fakeBudget
+	budgetSize     int64 // of room
+	lastMemoryLine string
 
-	mu     sync.Mutex
-	began  time.Time // the line
-	lines  []string
-	blocks int // that nobody has freed
+	mu            sync.Mutex
+	lineStart     time.Time // the line
+	output        []string
+	unfreedBlocks int // that nobody has freed
 }
 
 func newScene(t *testing.T, role string, options []string) *scene {
-	sc := &scene{t: t, began: time.Now(), size: 1 << 20, memory: "nothing"}
+	sc := &scene{t: t, lineStart: time.Now(), budgetSize: 1 << 20, lastMemoryLine: "nothing"}
 	sc.conn = newSceneConn(sc)
 	var conn message.Conn = sc.conn
-	o := Options{Room: &sc.room}
+	o := Options{Budget: &sc.budget}
 	for _, option := range options {
 		switch name, value, _ := strings.Cut(option, "="); name {
 		case "tunnel":
@@ -118,28 +118,28 @@ func newScene(t *testing.T, role string, options []string) *scene {
 		case "http10":
 			o.AcceptHTTP10 = true
 		case "prefix":
-			o.Prefix = sc.bytes(value)
+			o.Prefix = sc.parseBytes(value)
 		case "head":
-			o.MaxHeadBytes = sc.number(value)
+			o.MaxHeaderBytes = sc.parseInt(value)
 		case "fields":
-			o.MaxFields = sc.number(value)
+			o.MaxHeaderCount = sc.parseInt(value)
 		case "room":
-			sc.size = int64(sc.number(value))
+			sc.budgetSize = int64(sc.parseInt(value))
 		default:
 			t.Fatal("unknown option ", option)
 		}
 	}
-	if sc.room.left = sc.size; role == "server" {
+	if sc.budget.available = sc.budgetSize; role == "server" {
 		sc.server = newServerConn(conn, o)
-		sc.shared = &sc.server.s.stream
+		sc.commonStream = &sc.server.current.stream
 	} else {
 		sc.client = NewClientConn(conn, o)
-		sc.shared = &sc.client.stream
+		sc.commonStream = &sc.client.stream
 	}
 	return sc
 }
 
-func (sc *scene) number(word string) int {
+func (sc *scene) parseInt(word string) int {
 	n, err := strconv.Atoi(word)
 	if err != nil {
 		sc.t.Error(err)
@@ -147,9 +147,9 @@ func (sc *scene) number(word string) int {
 	return n
 }
 
-var repetition = regexp.MustCompile(`\{[^{}]+\*\d+\}`)
+var repeatPattern = regexp.MustCompile(`\{[^{}]+\*\d+\}`)
 
-func (sc *scene) bytes(text string) []byte {
+func (sc *scene) parseBytes(text string) []byte {
 	plain := func(s string) string {
 		s, err := strconv.Unquote(`"` + strings.ReplaceAll(s, "|", `\r\n`) + `"`)
 		if err != nil {
@@ -159,16 +159,16 @@ func (sc *scene) bytes(text string) []byte {
 	}
 	var b []byte
 	from := 0
-	for _, at := range repetition.FindAllStringIndex(text, -1) {
-		what, times, _ := strings.Cut(text[at[0]+1:at[1]-1], "*")
-		b = append(append(b, plain(text[from:at[0]])...), strings.Repeat(plain(what), sc.number(times))...)
+	for _, at := range repeatPattern.FindAllStringIndex(text, -1) {
+		item, times, _ := strings.Cut(text[at[0]+1:at[1]-1], "*")
+		b = append(append(b, plain(text[from:at[0]])...), strings.Repeat(plain(item), sc.parseInt(times))...)
 		from = at[1]
 	}
 	return append(b, plain(text[from:])...)
 }
 
 // written is the reverse of scene.bytes.
-func written(p []byte) string {
+func formatBytes(p []byte) string {
 	var b strings.Builder
 	for len(p) > 0 {
 		n := 1
@@ -185,23 +185,23 @@ func written(p []byte) string {
 	return strings.ReplaceAll(strconv.Quote(b.String()), `\r\n`, "|")
 }
 
-func (sc *scene) note(format string, args ...any) {
+func (sc *scene) recordOutput(format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
 	line := "  " + fmt.Sprintf(format, args...)
-	if after := time.Since(sc.began); after > 0 {
+	if after := time.Since(sc.lineStart); after > 0 {
 		line += fmt.Sprintf(" (after %v)", after)
 	}
-	sc.lines = append(sc.lines, line)
+	sc.output = append(sc.output, line)
 }
 
 // outcome returns what has come of a line.
-func (sc *scene) outcome() []string {
+func (sc *scene) takeOutput() []string {
 	synctest.Wait()
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	lines := sc.lines
-	sc.lines, sc.began = nil, time.Now()
+	lines := sc.output
+	sc.output, sc.lineStart = nil, time.Now()
 	slices.SortStableFunc(lines, func(a, b string) int { // calls that return side by side have no order
 		if a[2] == '=' && b[2] == '=' {
 			return cmp.Compare(a, b)
@@ -209,24 +209,24 @@ func (sc *scene) outcome() []string {
 		return cmp.Compare(a[2], b[2])
 	})
 	var held []string
-	if sc.blocks != 0 {
-		held = append(held, fmt.Sprint(sc.blocks, " blocks"))
+	if sc.unfreedBlocks != 0 {
+		held = append(held, fmt.Sprint(sc.unfreedBlocks, " blocks"))
 	}
-	if taken := int(sc.size - sc.room.left); taken != 0 {
+	if taken := int(sc.budgetSize - sc.budget.available); taken != 0 {
 		held = append(held, "room")
 		// How much depends on the buffer that the pool has given.
-		if b := sc.shared.in.buf; b != nil && cap(b.data) > keepSize && cap(b.data)-taken != bufferSize && cap(b.data)-taken != keepSize {
+		if b := sc.commonStream.in.buf; b != nil && cap(b.data) > maxPooledBufferSize && cap(b.data)-taken != bufferSize && cap(b.data)-taken != maxPooledBufferSize {
 			sc.t.Errorf("a buffer of %d bytes takes %d of the room", cap(b.data), taken)
 		}
 	}
-	for what, b := range map[string]*buffer{"read buffer": sc.shared.in.buf, "write buffer": sc.shared.out.buf} {
+	for item, b := range map[string]*buffer{"read buffer": sc.commonStream.in.buf, "write buffer": sc.commonStream.out.buf} {
 		if b != nil {
-			held = append(held, what)
+			held = append(held, item)
 		}
 	}
 	slices.Sort(held)
-	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.memory {
-		sc.memory = memory
+	if memory := cmp.Or(strings.Join(held, ", "), "nothing"); memory != sc.lastMemoryLine {
+		sc.lastMemoryLine = memory
 		lines = append(lines, "  ~ "+memory)
 	}
 	return lines
@@ -234,16 +234,16 @@ func (sc *scene) outcome() []string {
 
 // finish ends the connection, and sees that nothing of it is left.
 func (sc *scene) finish() {
-	sc.conn.end("closed")
+	sc.conn.closeWith("closed")
 	synctest.Wait()
 	if sc.server != nil {
 		sc.server.Close()
-		if sc.outcome(); sc.memory != "nothing" || sc.conn.onReset != nil {
-			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.memory, sc.conn.onReset != nil)
+		if sc.takeOutput(); sc.lastMemoryLine != "nothing" || sc.conn.onReset != nil {
+			sc.t.Errorf("after Close: %s; the connection still tells of resets: %v", sc.lastMemoryLine, sc.conn.onReset != nil)
 		}
 		return
 	}
-	if sc.client.EndExchange(); sc.room.left != sc.size || sc.blocks != 0 {
-		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.size-sc.room.left, sc.blocks)
+	if sc.client.EndExchange(); sc.budget.available != sc.budgetSize || sc.unfreedBlocks != 0 {
+		sc.t.Errorf("at the end %d bytes of the room are held, and %d blocks", sc.budgetSize-sc.budget.available, sc.unfreedBlocks)
 	}
 }

@@ -15,35 +15,35 @@ import (
 // ServerConn is a client's connection: requests come one after the other. One goroutine calls Next, Finish and Close;
 // CloseAfter may be called from any.
 type ServerConn struct {
-	s          ServerStream
-	begun      []byte // of a head that is not whole; see Ready
-	closeAfter atomic.Bool
+	current        ServerStream
+	partialHeaders []byte // of a head that is not whole; see Ready
+	closeAfter     atomic.Bool
 }
 
 // ServerStream is one request and its response. It is reused for the next request of its connection.
 type ServerStream struct {
 	stream
-	c          *ServerConn
-	req        framing
-	method     string
-	upgrade    bool      // another protocol is asked for: CONNECT, or wanted
-	wanted     string    // the value of Upgrade
-	left       bool      // the client has gone in the middle of its head
-	turnedAway bool      // see TurnAway
-	last       bool      // see CloseAfter
-	expecting  quietBool // the client waits for a 100, and has none yet
+	serverConn         *ServerConn
+	reqFraming         framing
+	method             string
+	wantsUpgrade       bool           // another protocol is asked for: CONNECT, or wanted
+	upgradeProtocol    string         // the value of Upgrade
+	clientAborted      bool           // the client has gone in the middle of its head
+	overloaded         bool           // see TurnAway
+	closeAfterResponse bool           // see CloseAfter
+	awaitingContinue   lazyAtomicBool // the client waits for a 100, and has none yet
 }
 
 // Reset makes c take over a connection, with the bytes of Options.Prefix before what that gives, or none (nil). It forgets the one before, which has to
 // be closed; nobody may use its streams any more.
 func (c *ServerConn) Reset(conn message.Conn, o Options) {
-	c.s.c, c.begun, c.s.in.scanned = c, nil, 0
+	c.current.serverConn, c.partialHeaders, c.current.in.headerScanPos = c, nil, 0
 	c.closeAfter.Store(false)
-	c.s.init(conn, &o, defaultMaxRequestHead)
+	c.current.init(conn, &o, defaultMaxRequestHeaderBytes)
 }
 
 // Options are those that Reset was given, without the prefix. Between two requests, a ServerConn with the same can take the connection over.
-func (c *ServerConn) Options() Options { return c.s.opts }
+func (c *ServerConn) Options() Options { return c.current.opts }
 
 // CloseAfter makes the next response head say "Connection: close", and Finish close the connection after it: drain. A
 // connection that is idle stays open for one more request, since a close could cross it on the way.
@@ -52,17 +52,17 @@ func (c *ServerConn) CloseAfter() { c.closeAfter.Store(true) }
 // Next waits for the first byte of the next request. io.EOF: the client ended its side before it. The stream is the same
 // object each time.
 func (c *ServerConn) Next() (message.Stream, error) {
-	s := &c.s
+	s := &c.current
 	s.begin()
-	s.left, s.last, s.turnedAway, s.upgrade, s.method, s.req = false, false, false, false, "", framing{}
-	s.expecting.Store(false)
-	c.restore()
+	s.clientAborted, s.closeAfterResponse, s.overloaded, s.wantsUpgrade, s.method, s.reqFraming = false, false, false, false, "", framing{}
+	s.awaitingContinue.Store(false)
+	c.restorePartialHeaders()
 	if s.in.buf == nil {
-		if err := s.in.more(); err != nil {
+		if err := s.in.awaitAndFill(); err != nil {
 			if err == io.EOF {
 				return nil, err
 			}
-			return nil, s.why(lost(err))
+			return nil, s.explainError(connLostError(err))
 		}
 	}
 	return s, nil
@@ -72,37 +72,37 @@ func (c *ServerConn) Next() (message.Stream, error) {
 // had had no body.
 func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 	h.Reset()
-	if err = s.local(); err != nil {
+	if err = s.localResetErr(); err != nil {
 		return false, err
 	}
-	b, err := s.head(h)
+	b, err := s.readHeaderBlock(h)
 	if err == nil {
-		s.req, err = parseRequest(b, s.in.buf, h, s.in.lim)
+		s.reqFraming, err = parseRequest(b, s.in.buf, h, s.in.opts)
 	}
 	s.method = h.Method
 	if err != nil {
-		s.in.err, s.left = err, message.AsMalformed(err) == nil
-		return false, s.why(err)
+		s.in.err, s.clientAborted = err, message.AsMalformed(err) == nil
+		return false, s.explainError(err)
 	}
 	s.in.skip(len(b))
-	s.reuse, s.version = s.req.keepAlive, s.req.version // only a head that is well-formed shows where the next one begins
-	end = s.in.begin(&s.req)
-	s.expecting.Store(s.req.expect && !end)
-	s.wanted, s.upgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
-	return end && !s.upgrade, nil
+	s.keepAlive, s.version = s.reqFraming.keepAlive, s.reqFraming.version // only a head that is well-formed shows where the next one begins
+	end = s.in.beginBody(&s.reqFraming)
+	s.awaitingContinue.Store(s.reqFraming.expectsContinue && !end)
+	s.upgradeProtocol, s.wantsUpgrade = h.Upgrade, h.Upgrade != "" || h.Method == "CONNECT"
+	return end && !s.wantsUpgrade, nil
 }
 
 // head waits for a whole head. One empty line before it is skipped (RFC 9112, 2.2).
-func (s *ServerStream) head(h *message.Head) ([]byte, error) {
+func (s *ServerStream) readHeaderBlock(h *message.Head) ([]byte, error) {
 	check := func(u []byte) (err error) {
-		h.Method, _, _, err = requestLine(u, s.opts.AcceptHTTP10)
+		h.Method, _, _, err = parseRequestLine(u, s.opts.AcceptHTTP10)
 		return err
 	}
-	b, err := s.in.head(check)
+	b, err := s.in.readHeaderBlock(check)
 	if err == nil && len(b) == len(crlf) {
 		s.in.skip(len(b))
-		if b, err = s.in.head(check); err == nil && len(b) == len(crlf) {
-			err = bad("more than one empty line before the request")
+		if b, err = s.in.readHeaderBlock(check); err == nil && len(b) == len(crlf) {
+			err = badRequest("more than one empty line before the request")
 		}
 	}
 	return b, err
@@ -114,23 +114,23 @@ func (s *ServerStream) head(h *message.Head) ([]byte, error) {
 // for 1xx, 204, and a 2xx to CONNECT; for HEAD and 304 what h declares. A head that cannot be sent is an error, nothing is
 // sent, and another head may be written instead.
 func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
-	if err := s.local(); err != nil {
+	if err := s.localResetErr(); err != nil {
 		return err
 	}
 	w := &s.out
 	switch {
 	case w.err != nil:
-		return s.why(w.err)
-	case w.headed:
-		return errTwoHeads
-	case h.Informational() && s.version == message.HTTP10:
+		return s.explainError(w.err)
+	case w.headersWritten:
+		return errHeadersAlreadySent
+	case h.IsInformational() && s.version == message.HTTP10:
 		return nil // no such thing there
 	}
-	n, err := length(&h.Fields)
+	n, err := declaredLength(&h.Fields)
 	if err != nil {
-		return w.reject(err)
+		return w.rejectHeaders(err)
 	}
-	hw := w.head(h.Spelling)
+	hw := w.beginHeaders(h.NameCasing)
 	if s.version == message.HTTP10 {
 		hw.b = append(hw.b, "HTTP/1.0 "...) // as Envoy, though RFC 9110, 2.5 would have 1.1
 	} else {
@@ -138,105 +138,105 @@ func (s *ServerStream) WriteHead(h *message.Head, end bool) error {
 	}
 	hw.b = strconv.AppendInt(hw.b, int64(h.Status), 10)
 	hw.b = append(hw.b, ' ')
-	hw.b = append(hw.b, reason(h.Status)...)
-	hw.end()
-	hw.fields(&h.Fields)
+	hw.b = append(hw.b, reasonPhrase(h.Status)...)
+	hw.endLine()
+	hw.addFields(&h.Fields)
 
-	if h.Informational() {
-		s.expecting.Store(s.expecting.Load() && h.Status != 100)
-		return s.why(w.finishHead(&hw, -1, true))
+	if h.IsInformational() {
+		s.awaitingContinue.Store(s.awaitingContinue.Load() && h.Status != 100)
+		return s.explainError(w.finishHeaders(&hw, -1, true))
 	}
-	w.headed = true
-	if s.upgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
+	w.headersWritten = true
+	if s.wantsUpgrade && (h.Status == http.StatusSwitchingProtocols || s.method == "CONNECT" && h.Status/100 == 2) {
 		if h.Status == http.StatusSwitchingProtocols {
-			hw.field("connection", "upgrade")
-			hw.field("upgrade", cmp.Or(h.Upgrade, s.wanted)) // an HTTP/2 backend only says yes
+			hw.addField("connection", "upgrade")
+			hw.addField("upgrade", cmp.Or(h.Upgrade, s.upgradeProtocol)) // an HTTP/2 backend only says yes
 		}
-		w.kind = raw
-		if err = w.finishHead(&hw, -1, true); err != nil {
-			return s.why(err)
+		w.kind = rawBytes
+		if err = w.finishHeaders(&hw, -1, true); err != nil {
+			return s.explainError(err)
 		}
 		s.in.done.Store(false)
-		s.in.wire.Store(true)
+		s.in.upgraded.Store(true)
 		if end {
 			err = w.close()
 		}
-		return s.why(err)
+		return s.explainError(err)
 	}
 	switch {
 	case h.Status == 204:
-		w.kind, n = dropped, -1
+		w.kind, n = discardedBody, -1
 	case s.method == "HEAD", h.Status == 304:
-		w.kind = dropped
+		w.kind = discardedBody
 	case end && n > 0:
-		return w.reject(errTooShort)
+		return w.rejectHeaders(errBodyTooShort)
 	case end:
-		w.kind, n = fixed, 0
+		w.kind, n = fixedLength, 0
 	case n >= 0:
-		w.kind = fixed
+		w.kind = fixedLength
 	case s.version == message.HTTP10:
-		w.kind, s.reuse = untilEOF, false
+		w.kind, s.keepAlive = untilEOF, false
 	default:
 		w.kind = chunked
 	}
-	w.left = n
+	w.remaining = n
 	if s.mustClose() {
-		s.reuse = false
-		hw.field("connection", "close")
+		s.keepAlive = false
+		hw.addField("connection", "close")
 	}
 	w.done.Store(end)
-	return s.why(w.finishHead(&hw, n, end))
+	return s.explainError(w.finishHeaders(&hw, n, end))
 }
 
 // mustClose tells whether no other request can follow this response.
 func (s *ServerStream) mustClose() bool {
 	switch {
-	case !s.reuse, s.last, s.in.bad.Load(), s.c.closeAfter.Load():
+	case !s.keepAlive, s.closeAfterResponse, s.in.failed.Load(), s.serverConn.closeAfter.Load():
 		return true
-	case s.upgrade:
+	case s.wantsUpgrade:
 		return true // refused; the client may have sent bytes of the other protocol already
-	case s.in.begun.Load():
+	case s.in.bodyStarted.Load():
 		// Whoever reads the body may stop here. The client has to know it before it sends its next request; Envoy closes in any case.
 		return !s.in.done.Load()
-	case s.expecting.Load():
+	case s.awaitingContinue.Load():
 		return true // whether the body that waits for a 100 will come is not known (RFC 9110, 10.1.1)
 	}
-	return s.req.kind == fixed && s.req.length > drainLimit // see skipBody
+	return s.reqFraming.kind == fixedLength && s.reqFraming.length > drainLimit // see skipBody
 }
 
 // CloseAfter makes the response say "Connection: close", and Finish close the connection after it. It is for an answer that comes while
 // the request's body is still being read, and that nobody needs the rest of. Call it before WriteHead.
-func (s *ServerStream) CloseAfter() { s.last = true }
+func (s *ServerStream) CloseAfter() { s.closeAfterResponse = true }
 
 // HangUp ends this side of the connection behind a response that is complete, while the client may still be sending.
 func (s *ServerStream) HangUp() {
-	if s.last && s.out.done.Load() {
+	if s.closeAfterResponse && s.out.done.Load() {
 		_ = s.conn.CloseWrite() // who has gone need not be told
 	}
 }
 
 // TurnAway is CloseAfter for want of memory: Finish does not wait for what is left of the request either.
-func (s *ServerStream) TurnAway() { s.last, s.turnedAway = true, true }
+func (s *ServerStream) TurnAway() { s.closeAfterResponse, s.overloaded = true, true }
 
 // Finish ends an exchange, and tells whether Next may be called. If not, it has closed the connection: in order if the
 // response is complete, else so that the client notices. What is left of the request is thrown away first, which may take a moment.
 func (c *ServerConn) Finish() bool {
-	s := &c.s
+	s := &c.current
 	s.OnReset(nil)
 	switch {
-	case s.gone.Load() != nil:
-	case s.left && !s.out.done.Load():
+	case s.resetErr.Load() != nil:
+	case s.clientAborted && !s.out.done.Load():
 		s.Reset(message.NoError) // as Envoy: nothing has gone wrong here
 	case !s.out.done.Load() || s.out.err != nil:
 		s.Reset(message.InternalError)
-	case s.turnedAway:
-	case s.out.kind == raw:
+	case s.overloaded:
+	case s.out.kind == rawBytes:
 	case s.in.done.Load():
-		if s.reuse {
-			return s.goesOn()
+		if s.keepAlive {
+			return s.prepareForReuse()
 		}
-	case s.reuse && !s.in.bad.Load() && s.skipBody():
-		return s.goesOn()
+	case s.keepAlive && !s.in.failed.Load() && s.discardBody():
+		return s.prepareForReuse()
 	default:
 		s.linger()
 	}
@@ -245,16 +245,16 @@ func (c *ServerConn) Finish() bool {
 }
 
 // goesOn ends an exchange whose connection is kept.
-func (s *ServerStream) goesOn() bool {
+func (s *ServerStream) prepareForReuse() bool {
 	if s.in.buf == nil { // else a long buffer has the next request in it
-		s.in.unhold()
+		s.in.releaseBudget()
 	}
 	return true
 }
 
 // skipBody reads a small rest of the request's body away, so that the connection can be kept; false: it was too much, or too slow.
-func (s *ServerStream) skipBody() bool {
-	return (s.in.kind != fixed || s.in.left <= drainLimit) && s.drain(drainLimit)
+func (s *ServerStream) discardBody() bool {
+	return (s.in.kind != fixedLength || s.in.remaining <= drainLimit) && s.drain(drainLimit)
 }
 
 // linger ends this side, and throws away what the client goes on sending until it ends its own. A connection that is closed over unread
@@ -291,9 +291,9 @@ func (s *ServerStream) drain(limit int) bool {
 
 // Close ends the connection and gives its buffers back. What was written is still delivered.
 func (c *ServerConn) Close() {
-	c.s.conn.OnReset(nil)
-	c.s.release()
-	_ = c.s.conn.Close() // nothing is left that could be lost
+	c.current.conn.OnReset(nil)
+	c.current.release()
+	_ = c.current.conn.Close() // nothing is left that could be lost
 }
 
 var _ message.Stream = (*ServerStream)(nil)

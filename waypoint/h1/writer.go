@@ -10,114 +10,114 @@ import (
 
 // copyLimit is the largest piece of a body that is copied behind a head or a chunk size, to leave in one write. A longer
 // one costs more to copy than the write it saves.
-const copyLimit = 4 << 10
+const maxCoalescedWrite = 4 << 10
 
 // writer is the sending half of a stream. Only the goroutine that writes uses it.
 type writer struct {
 	conn message.Conn
-	lim  *Options
+	opts *Options
 	buf  *buffer // a head that waits for the body; else nil
 
-	kind   bodyKind
-	left   int64 // of a fixed body
-	headed bool  // the final head was written
-	err    error
+	kind           bodyKind
+	remaining      int64 // of a fixed body
+	headersWritten bool  // the final head was written
+	err            error
 
-	done quietBool // the message is complete
+	done lazyAtomicBool // the message is complete
 }
 
 // begin makes w ready for the next message.
 func (w *writer) begin() {
-	w.kind, w.left, w.headed, w.err = noBody, 0, false, nil
+	w.kind, w.remaining, w.headersWritten, w.err = noBody, 0, false, nil
 	w.done.Store(false)
 }
 
 // headWriter builds a head. It counts the lines, so that a value which would break out of its line is noticed.
-type headWriter struct {
-	b     []byte
-	names *header.Spelling
-	lines int
-	bad   bool
+type headerBuilder struct {
+	b         []byte
+	casing    *header.NameCasing
+	lineCount int
+	invalid   bool
 }
 
 // fields writes the field lines, without those that the writer decides on.
-func (w *headWriter) fields(f *header.Fields) {
+func (w *headerBuilder) addFields(f *header.Fields) {
 	for i := range f.All() {
 		e := f.At(i)
-		if e.Framing() || e.ID == header.ContentLength {
+		if e.IsConnectionSpecific() || e.ID == header.ContentLength {
 			continue
 		}
-		w.bad = w.bad || e.ID == header.Other && !header.ValidName(e.Name)
-		w.field(e.Name, e.Value)
+		w.invalid = w.invalid || e.ID == header.Other && !header.ValidName(e.Name)
+		w.addField(e.Name, e.Value)
 	}
 }
 
-func (w *headWriter) field(name, value string) {
-	if w.names != nil {
-		name = w.names.Of(name)
+func (w *headerBuilder) addField(name, value string) {
+	if w.casing != nil {
+		name = w.casing.Format(name)
 	}
 	w.b = append(w.b, name...)
 	w.b = append(w.b, ": "...)
 	w.b = append(w.b, value...)
-	w.end()
+	w.endLine()
 }
 
-func (w *headWriter) length(n int64) {
-	w.b = append(w.b, w.names.Of("content-length")...)
+func (w *headerBuilder) addContentLength(n int64) {
+	w.b = append(w.b, w.casing.Format("content-length")...)
 	w.b = append(w.b, ": "...)
 	w.b = strconv.AppendInt(w.b, n, 10)
-	w.end()
+	w.endLine()
 }
 
-func (w *headWriter) end() {
+func (w *headerBuilder) endLine() {
 	w.b = append(w.b, "\r\n"...)
-	w.lines++
+	w.lineCount++
 }
 
 // ok is the last guard against injection, wherever a name or value came from: as many CR and LF as lines, no NUL, and names
 // that are names.
-func (w *headWriter) ok() bool {
-	return !w.bad && bytes.Count(w.b, lf) == w.lines && bytes.Count(w.b, cr) == w.lines && bytes.IndexByte(w.b, 0) < 0
+func (w *headerBuilder) isValid() bool {
+	return !w.invalid && bytes.Count(w.b, lf) == w.lineCount && bytes.Count(w.b, cr) == w.lineCount && bytes.IndexByte(w.b, 0) < 0
 }
 
 var cr, lf, crlf = []byte("\r"), []byte("\n"), []byte("\r\n")
 
 // length returns the content-length that a head declares, -1 for none.
-func length(f *header.Fields) (int64, error) {
+func declaredLength(f *header.Fields) (int64, error) {
 	switch f.Count(header.ContentLength) {
 	case 0:
 		return -1, nil
 	case 1:
-		if n, ok := header.ParseLength(f.Value(header.ContentLength)); ok {
+		if n, ok := header.ParseContentLength(f.Value(header.ContentLength)); ok {
 			return n, nil
 		}
 	}
-	return 0, errHead
+	return 0, errInvalidHeaders
 }
 
 // head begins a head in the buffer. names is how the message spells its names; nil: it does not say.
-func (w *writer) head(names *header.Spelling) headWriter {
+func (w *writer) beginHeaders(casing *header.NameCasing) headerBuilder {
 	if w.buf == nil {
 		w.buf = getBuffer()
 	}
-	if names == nil && w.lim.Case.Proper {
-		names = header.ProperCase
+	if casing == nil && w.opts.Case.ProperCase {
+		casing = header.ProperCase
 	}
-	return headWriter{b: w.buf.data[:0], names: names}
+	return headerBuilder{b: w.buf.data[:0], casing: casing}
 }
 
 // finishHead writes the framing fields for a body of kind w.kind, of which declared is the length (-1: not known), and sends
 // the head if now says so. Else it waits for the body.
-func (w *writer) finishHead(h *headWriter, declared int64, now bool) error {
+func (w *writer) finishHeaders(h *headerBuilder, declared int64, now bool) error {
 	if w.kind == chunked {
-		h.field("transfer-encoding", "chunked")
+		h.addField("transfer-encoding", "chunked")
 	} else if declared >= 0 {
-		h.length(declared)
+		h.addContentLength(declared)
 	}
-	h.end()
+	h.endLine()
 	w.buf.data = h.b
-	if !h.ok() {
-		return w.reject(errHead)
+	if !h.isValid() {
+		return w.rejectHeaders(errInvalidHeaders)
 	}
 	if now {
 		return w.flush()
@@ -127,13 +127,13 @@ func (w *writer) finishHead(h *headWriter, declared int64, now bool) error {
 
 // write sends a part of the body: p, which may be the bytes of a block. That belongs to w from now on.
 func (w *writer) write(p []byte, b message.Block) error {
-	drop, err := w.begins(len(p))
+	drop, err := w.checkWrite(len(p))
 	if !drop && err == nil {
 		if w.kind == chunked || w.buf != nil {
-			w.before(len(p))
+			w.appendChunkPrefix(len(p))
 		}
-		if len(p) > copyLimit {
-			return w.writeLong(p, b)
+		if len(p) > maxCoalescedWrite {
+			return w.writeUncopied(p, b)
 		}
 		if w.buf == nil {
 			err = w.send(p)
@@ -152,7 +152,7 @@ func (w *writer) write(p []byte, b message.Block) error {
 }
 
 // writeLong sends a part that is not worth copying, with what waits in the buffer before it, and in chunks the line end after it.
-func (w *writer) writeLong(p []byte, b message.Block) (err error) {
+func (w *writer) writeUncopied(p []byte, b message.Block) (err error) {
 	var after []byte
 	if w.kind == chunked {
 		after = crlf
@@ -162,7 +162,7 @@ func (w *writer) writeLong(p []byte, b message.Block) (err error) {
 		w.buf = nil
 		err = framed.WriteFramed(before.data, p, b, after)
 		putBuffer(before)
-		return w.wrote(err)
+		return w.recordWriteErr(err)
 	}
 	if err = w.flush(); err != nil {
 		if b != nil {
@@ -176,35 +176,35 @@ func (w *writer) writeLong(p []byte, b message.Block) (err error) {
 		_, err = w.conn.Write(p)
 	}
 	if err != nil || after == nil {
-		return w.wrote(err)
+		return w.recordWriteErr(err)
 	}
 	return w.send(after)
 }
 
 // begins checks that n bytes may be written now, and counts them. drop: the message has no body to carry them, or there are none.
-func (w *writer) begins(n int) (drop bool, err error) {
+func (w *writer) checkWrite(n int) (drop bool, err error) {
 	switch {
 	case w.err != nil:
 		return false, w.err
-	case !w.headed:
-		return false, errNoHead
+	case !w.headersWritten:
+		return false, errNoHeaders
 	case w.done.Load():
-		return false, errEnded
-	case w.kind == dropped:
+		return false, errWriteAfterEnd
+	case w.kind == discardedBody:
 		return true, nil
-	case w.kind == fixed && int64(n) > w.left:
-		return false, w.abort(errTooLong)
+	case w.kind == fixedLength && int64(n) > w.remaining:
+		return false, w.abort(errBodyTooLong)
 	case n == 0:
 		return true, nil // an empty chunk would end the body
 	}
-	if w.kind == fixed {
-		w.left -= int64(n)
+	if w.kind == fixedLength {
+		w.remaining -= int64(n)
 	}
 	return false, nil
 }
 
 // before puts what goes before n bytes of the body behind what waits in the buffer.
-func (w *writer) before(n int) {
+func (w *writer) appendChunkPrefix(n int) {
 	if w.buf == nil {
 		w.buf = getBuffer()
 	}
@@ -227,13 +227,13 @@ func (w *writer) flush() error {
 
 func (w *writer) send(p []byte) error {
 	_, err := w.conn.Write(p)
-	return w.wrote(err)
+	return w.recordWriteErr(err)
 }
 
 // wrote notes an error of the connection: nothing can be written any more.
-func (w *writer) wrote(err error) error {
+func (w *writer) recordWriteErr(err error) error {
 	if err != nil {
-		w.err = lost(err)
+		w.err = connLostError(err)
 	}
 	return w.err
 }
@@ -243,15 +243,15 @@ func (w *writer) close() error {
 	switch {
 	case w.err != nil:
 		return w.err
-	case !w.headed:
-		return errNoHead
-	case w.kind == raw: // its head has left at once
+	case !w.headersWritten:
+		return errNoHeaders
+	case w.kind == rawBytes: // its head has left at once
 		w.done.Store(true)
 		return w.conn.CloseWrite()
 	case w.done.Load():
 		return nil
-	case w.kind == fixed && w.left > 0:
-		return w.abort(errTooShort)
+	case w.kind == fixedLength && w.remaining > 0:
+		return w.abort(errBodyTooShort)
 	case w.kind == chunked:
 		if w.buf == nil {
 			w.buf = getBuffer()
@@ -263,21 +263,21 @@ func (w *writer) close() error {
 }
 
 // reject refuses a head of which nothing was sent: another may take its place.
-func (w *writer) reject(err error) error {
-	w.drop()
+func (w *writer) rejectHeaders(err error) error {
+	w.releaseBuffer()
 	w.begin()
 	return err
 }
 
 // abort ends a message that cannot be ended properly: the peer must not take it for whole.
 func (w *writer) abort(err error) error {
-	w.drop()
+	w.releaseBuffer()
 	w.err = err
 	w.conn.Reset(message.InternalError)
 	return err
 }
 
-func (w *writer) drop() {
+func (w *writer) releaseBuffer() {
 	putBuffer(w.buf)
 	w.buf = nil
 }

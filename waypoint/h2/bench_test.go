@@ -20,10 +20,10 @@ const (
 	benchConns   = 2
 	benchStreams = 50
 	requestSize  = 200
-	answerSize   = 500
+	responseSize = 500
 )
 
-func cpu() time.Duration {
+func processCPUTime() time.Duration {
 	var u syscall.Rusage
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
 		return 0
@@ -32,10 +32,10 @@ func cpu() time.Duration {
 }
 
 // run divides b.N requests among the streams and reports CPU per request.
-func run(b *testing.B, addr string, o Options, worker func(c *Conn, next func() bool)) {
+func runBenchLoad(b *testing.B, addr string, o Options, worker func(c *Conn, next func() bool)) {
 	conns := make([]*Conn, benchConns)
 	for i := range conns {
-		conns[i] = dialOurs(b, addr, o)
+		conns[i] = dialClient(b, addr, o)
 	}
 	var left atomic.Int64
 	left.Store(int64(b.N))
@@ -43,12 +43,12 @@ func run(b *testing.B, addr string, o Options, worker func(c *Conn, next func() 
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	b.ResetTimer()
-	start := cpu()
+	start := processCPUTime()
 	for i := range benchConns * benchStreams {
 		all.Go(func() { worker(conns[i%benchConns], func() bool { return left.Add(-1) >= 0 }) })
 	}
 	all.Wait()
-	b.ReportMetric(float64((cpu()-start).Nanoseconds())/1000/float64(b.N), "cpu-µs/req")
+	b.ReportMetric(float64((processCPUTime()-start).Nanoseconds())/1000/float64(b.N), "cpu-µs/req")
 	b.StopTimer()
 	runtime.ReadMemStats(&after)
 	b.ReportMetric(float64(after.Mallocs-before.Mallocs)/float64(b.N), "allocs/req")
@@ -61,23 +61,23 @@ func readFull(s io.Reader, p []byte) bool {
 
 // BenchmarkTunnels sends the requests through tunnels that stay open, as HBONE with keep-alive does.
 func BenchmarkTunnels(b *testing.B) {
-	backend := serveOurs(b, func(s *Stream) {
+	backend := startServer(b, func(s *Stream) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
-		_ = s.WriteHead(ok(), false)
-		request, answer := make([]byte, requestSize), make([]byte, answerSize)
+		_ = s.WriteHead(okResponse(), false)
+		request, response := make([]byte, requestSize), make([]byte, responseSize)
 		for readFull(s, request) {
-			if _, err := s.Write(answer); err != nil {
+			if _, err := s.Write(response); err != nil {
 				return
 			}
 		}
 	})
 	var upstream []*Conn
 	for range benchConns {
-		upstream = append(upstream, dialOurs(b, backend, Options{}))
+		upstream = append(upstream, dialClient(b, backend, Options{}))
 	}
 	var n atomic.Int64
-	proxy := serveOurs(b, func(s *Stream) {
+	proxy := startServer(b, func(s *Stream) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
 		up, err := upstream[n.Add(1)%benchConns].Open()
@@ -88,30 +88,30 @@ func BenchmarkTunnels(b *testing.B) {
 		defer up.Reset(message.Cancel)
 		_ = up.WriteHead(&h, false)
 		_, _ = up.ReadHead(&h)
-		_ = s.WriteHead(ok(), false)
+		_ = s.WriteHead(okResponse(), false)
 		buf := make([]byte, 4096)
 		for {
 			n, err := s.Read(buf)
 			if err != nil {
 				return
 			}
-			if _, err = up.Write(buf[:n]); err != nil || !readFull(up, buf[:answerSize]) {
+			if _, err = up.Write(buf[:n]); err != nil || !readFull(up, buf[:responseSize]) {
 				return
 			}
-			if _, err := s.Write(buf[:answerSize]); err != nil {
+			if _, err := s.Write(buf[:responseSize]); err != nil {
 				return
 			}
 		}
 	})
 	for _, to := range []struct{ name, addr string }{{"direct", backend}, {"proxy", proxy}} {
 		b.Run(to.name, func(b *testing.B) {
-			run(b, to.addr, Options{}, func(c *Conn, next func() bool) {
-				s := open(b, c, &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"}, false)
+			runBenchLoad(b, to.addr, Options{}, func(c *Conn, next func() bool) {
+				s := openStream(b, c, &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"}, false)
 				defer s.Reset(message.Cancel)
 				readHead(b, s)
-				request, answer := make([]byte, requestSize), make([]byte, answerSize)
+				request, response := make([]byte, requestSize), make([]byte, responseSize)
 				for next() {
-					if _, err := s.Write(request); err != nil || !readFull(s, answer) {
+					if _, err := s.Write(request); err != nil || !readFull(s, response) {
 						b.Error("lost")
 						return
 					}
@@ -123,7 +123,7 @@ func BenchmarkTunnels(b *testing.B) {
 
 // BenchmarkRequests opens a stream for each request, as HTTP/2 inside a tunnel does.
 func BenchmarkRequests(b *testing.B) {
-	backend := serveOurs(b, func(s *Stream) {
+	backend := startServer(b, func(s *Stream) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
 		h.Reset()
@@ -131,17 +131,17 @@ func BenchmarkRequests(b *testing.B) {
 		h.Fields.Append("content-type", "text/plain")
 		h.Fields.Append("content-length", "500")
 		_ = s.WriteHead(&h, false)
-		var answer [answerSize]byte
-		_, _ = s.Write(answer[:])
+		var response [responseSize]byte
+		_, _ = s.Write(response[:])
 		_ = s.CloseWrite(nil)
 	})
 	var upstream []*Conn
 	for range benchConns {
-		upstream = append(upstream, dialOurs(b, backend, Options{}))
+		upstream = append(upstream, dialClient(b, backend, Options{}))
 	}
 	var n atomic.Int64
 	heads := sync.Pool{New: func() any { return new(message.Head) }}
-	proxy := serveOurs(b, func(s *Stream) {
+	proxy := startServer(b, func(s *Stream) {
 		h := heads.Get().(*message.Head)
 		defer heads.Put(h)
 		_, _ = s.ReadHead(h)
@@ -173,12 +173,12 @@ func BenchmarkRequests(b *testing.B) {
 	})
 	for _, to := range []struct{ name, addr string }{{"direct", backend}, {"proxy", proxy}} {
 		b.Run(to.name, func(b *testing.B) {
-			run(b, to.addr, Options{}, func(c *Conn, next func() bool) {
-				h := get("/api/v1/things")
+			runBenchLoad(b, to.addr, Options{}, func(c *Conn, next func() bool) {
+				h := getRequest("/api/v1/things")
 				h.Fields.Append("user-agent", "bench/1.0")
 				h.Fields.Append("accept", "*/*")
 				h.Fields.Append("x-own", "value")
-				in, answer := new(message.Head), make([]byte, answerSize+1)
+				in, response := new(message.Head), make([]byte, responseSize+1)
 				for next() {
 					s, err := c.Open()
 					if err != nil {
@@ -190,7 +190,7 @@ func BenchmarkRequests(b *testing.B) {
 						b.Error(err)
 						return
 					}
-					if n, err := io.ReadFull(s, answer); n != answerSize || err != io.ErrUnexpectedEOF {
+					if n, err := io.ReadFull(s, response); n != responseSize || err != io.ErrUnexpectedEOF {
 						b.Error(n, err)
 						return
 					}

@@ -8,11 +8,11 @@ import (
 )
 
 // What leaves is what was put in, in its order, and long runs of full blocks leave in whole records.
-func TestGather(t *testing.T) {
+func TestGatherBuffersPreservesBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2)) //nolint:gosec // repeatable
 	for range 200 {
 		var b, want []byte
-		var blocks []placed
+		var blocks []queuedBlock
 		between := func(n int) {
 			for range n {
 				b = append(b, byte(r.Uint32()))
@@ -21,8 +21,8 @@ func TestGather(t *testing.T) {
 		}
 		for range r.IntN(12) {
 			between([]int{frameHeaderLen, 30, 3000, frameHeaderLen, 0}[r.IntN(5)])
-			c := newChunk(largeChunk)
-			if c.w += blockSize + r.IntN(len(c.room())-blockSize+1); r.IntN(3) > 0 {
+			c := newChunk(largeChunkSize)
+			if c.w += minBlockSize + r.IntN(len(c.freeSpace())-minBlockSize+1); r.IntN(3) > 0 {
 				c.w = len(c.buf) // with what stands before it, it is more than a record: the rest goes into the next block's headroom
 			}
 			c.r += r.IntN(2) * r.IntN(100) // some were read from before
@@ -30,71 +30,71 @@ func TestGather(t *testing.T) {
 				c.Bytes()[i] = byte(r.Uint32())
 			}
 			want = append(want, c.Bytes()...)
-			blocks = append(blocks, placed{len(b), c})
+			blocks = append(blocks, queuedBlock{len(b), c})
 		}
 		between(r.IntN(2) * 17)
-		if got := bytes.Join(gather(nil, b, blocks), nil); !bytes.Equal(got, want) {
+		if got := bytes.Join(gatherBuffers(nil, b, blocks), nil); !bytes.Equal(got, want) {
 			t.Fatalf("%d blocks: the bytes have changed", len(blocks))
 		}
 	}
 
 	var b []byte
-	var blocks []placed
+	var blocks []queuedBlock
 	for range 8 {
-		c := newChunk(largeChunk)
+		c := newChunk(largeChunkSize)
 		c.w = len(c.buf)
 		b = appendFrameHeader(b, c.len(), frameData, 0, 1)
-		blocks = append(blocks, placed{len(b), c})
+		blocks = append(blocks, queuedBlock{len(b), c})
 	}
-	pieces := gather(nil, b, blocks)
-	for i, p := range pieces {
-		if whole := len(p)%recordSize == 0; whole == (i == len(pieces)-1) {
-			t.Errorf("piece %d of %d has %d bytes", i+1, len(pieces), len(p))
+	bufs := gatherBuffers(nil, b, blocks)
+	for i, p := range bufs {
+		if whole := len(p)%tlsRecordSize == 0; whole == (i == len(bufs)-1) {
+			t.Errorf("piece %d of %d has %d bytes", i+1, len(bufs), len(p))
 		}
 	}
 }
 
 // A block is given whole or not at all, and what a partly read queue has left is a block too.
-func TestQueueGivesBlocks(t *testing.T) {
-	var q queue
+func TestQueuePopsWholeChunks(t *testing.T) {
+	var q chunkQueue
 	text := bytes.Repeat([]byte("0123456789"), 3000)
 	q.push(text[:20000])
-	c := newChunk(largeChunk)
-	c.w += copy(c.room(), text[20000:])
-	q.link(c)
-	if q.n != len(text) {
-		t.Fatal(q.n)
+	c := newChunk(largeChunkSize)
+	c.w += copy(c.freeSpace(), text[20000:])
+	q.pushChunk(c)
+	if q.size != len(text) {
+		t.Fatal(q.size)
 	}
 	got := make([]byte, 5)
 	got = got[:q.pop(got)]
-	if q.take(100) != nil {
+	if q.popChunk(100) != nil {
 		t.Error("a block beyond the limit")
 	}
-	for q.n > 0 {
-		k := q.take(1 << 20)
+	for q.size > 0 {
+		k := q.popChunk(1 << 20)
 		got = append(got, k.Bytes()...)
 		k.Free()
 	}
-	if !bytes.Equal(got, text) || q.head != nil || q.tail != nil || q.take(1) != nil {
+	if !bytes.Equal(got, text) || q.head != nil || q.tail != nil || q.popChunk(1) != nil {
 		t.Errorf("%d bytes, %v", len(got), q)
 	}
 }
 
 // What is between two blocks, and what the first has beyond a record, go into the second one's headroom if they fit there to the byte.
-func TestGatherAtItsEdges(t *testing.T) {
+func TestGatherBuffersHeadroomBoundary(t *testing.T) {
 	for _, c := range []struct {
-		beyond, between, behind int
-		want                    []int
+		beyond, between, trailing int
+		want                      []int
 	}{
-		{1, headroom - 1, 0, []int{recordSize, recordSize, headroom}},
-		{1, headroom, 1, []int{recordSize, 1, headroom, recordSize, 1}},
-		{0, headroom + 1, 0, []int{recordSize, headroom + 1, recordSize}},
-		{0, 1, 0, []int{recordSize, recordSize, 1}},
+		{1, chunkHeadroom - 1, 0, []int{tlsRecordSize, tlsRecordSize, chunkHeadroom}},
+		{1, chunkHeadroom, 1, []int{tlsRecordSize, 1, chunkHeadroom, tlsRecordSize, 1}},
+		{0, chunkHeadroom + 1, 0, []int{tlsRecordSize, chunkHeadroom + 1, tlsRecordSize}},
+		{0, 1, 0, []int{tlsRecordSize, tlsRecordSize, 1}},
 	} {
-		first, second := newChunk(largeChunk), newChunk(largeChunk)
+		first, second := newChunk(largeChunkSize), newChunk(largeChunkSize)
 		first.w, second.w = len(first.buf), len(second.buf)
 		var got []int
-		for _, p := range gather(nil, make([]byte, c.beyond+c.between+c.behind), []placed{{c.beyond, first}, {c.beyond + c.between, second}}) {
+		for _, p := range gatherBuffers(nil, make([]byte, c.beyond+c.between+c.trailing), []queuedBlock{{c.beyond, first}, {c.beyond + c.between, second}}) {
 			got = append(got, len(p))
 		}
 		if !slices.Equal(got, c.want) {
@@ -104,7 +104,7 @@ func TestGatherAtItsEdges(t *testing.T) {
 }
 
 // The output moves into the next size when it has to, with what it holds.
-func TestOutputGrowsBySizes(t *testing.T) {
+func TestOutputBufferGrowsBySizeClass(t *testing.T) {
 	var o output
 	o.init(nil)
 	_, _ = o.Write([]byte("x"))
@@ -117,21 +117,21 @@ func TestOutputGrowsBySizes(t *testing.T) {
 }
 
 // A connection keeps no block that has left: it belongs to another by then.
-func TestOutputForgetsBlocks(t *testing.T) {
-	w := newMemoryWire(func([]byte) {}, nil)
+func TestOutputDropsWrittenBlocks(t *testing.T) {
+	w := newMemoryTransport(func([]byte) {}, nil)
 	var o output
 	o.init(w)
-	c := newChunk(largeChunk)
-	c.w += blockSize
-	blocks := []placed{{1, c}}
-	if n, err := o.write(w, []byte("x"), blocks); n != blockSize+1 || err != nil || blocks[0].c != nil || o.pieces[0] != nil {
-		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].c != nil, o.pieces[0] != nil)
+	c := newChunk(largeChunkSize)
+	c.w += minBlockSize
+	blocks := []queuedBlock{{1, c}}
+	if n, err := o.writeBatch(w, []byte("x"), blocks); n != minBlockSize+1 || err != nil || blocks[0].chunk != nil || o.writeSlices[0] != nil {
+		t.Errorf("%d bytes, %v; kept: the block %v, its bytes %v", n, err, blocks[0].chunk != nil, o.writeSlices[0] != nil)
 	}
 }
 
 // crypto/tls reads on after such an error only.
 func TestNotReadyIsTemporary(t *testing.T) {
-	if e := (notReady{}); !e.Timeout() || !e.Temporary() {
+	if e := (notReadyError{}); !e.Timeout() || !e.Temporary() {
 		t.Error(e)
 	}
 }

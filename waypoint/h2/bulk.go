@@ -5,9 +5,9 @@ import (
 )
 
 // Bulk is what a transport may offer to connections that carry long bodies.
-type Bulk interface {
+type BulkTransport interface {
 	// Bulk tells whether the rest is of use.
-	Bulk() bool
+	SupportsBulk() bool
 	// ReadReady is a Read that does not wait: ErrNotReady says that nothing has come.
 	ReadReady(p []byte) (int, error)
 	// WriteBuffers writes all of bufs, in their order, with as few system calls as it can. It returns how many bytes it wrote.
@@ -16,39 +16,39 @@ type Bulk interface {
 
 // ErrNotReady is what Bulk.ReadReady returns instead of waiting. It is a temporary net.Error: crypto/tls, which may see it from
 // below, then reads on as if nothing had happened.
-var ErrNotReady error = notReady{}
+var ErrNotReady error = notReadyError{}
 
-type notReady struct{}
+type notReadyError struct{}
 
-func (notReady) Error() string   { return "h2: no data available yet" }
-func (notReady) Timeout() bool   { return true }
-func (notReady) Temporary() bool { return true }
+func (notReadyError) Error() string   { return "h2: no data available yet" }
+func (notReadyError) Timeout() bool   { return true }
+func (notReadyError) Temporary() bool { return true }
 
 // blockSize is the least that is handed on as a block; less is copied, so that a block's memory is half full at least.
-const blockSize = defaultMaxFrameSize / 2
+const minBlockSize = defaultMaxFrameSize / 2
 
 // direct tells whether the reader is in a long DATA frame that a stream wants.
-func (c *Conn) direct() bool {
+func (c *Conn) canReadDirect() bool {
 	d := &c.reader.data
-	return c.bulk != nil && d.long && d.stream != nil
+	return c.bulk != nil && d.large && d.stream != nil
 }
 
 // bodies reads the rest of the DATA frame that the reader is in, and long DATA frames after it, from the transport into the memory
 // in which their streams queue them. Bytes are given to the streams when there are none to be had without waiting, or when there
 // are yieldAfter of them. What has been read of a frame that is not long DATA is left in head: n bytes. After an error
 // the batch that follows gives the streams their bytes.
-func (c *Conn) bodies(head []byte) (n int, err error) {
+func (c *Conn) readDirectFrames(head []byte) (n int, err error) {
 	d := &c.reader.data
 	for {
-		for d.open {
-			if err := c.directData(); err != nil {
+		for d.inProgress {
+			if err := c.readDirectData(); err != nil {
 				return 0, err
 			}
 		}
 		for n = 0; n < frameHeaderLen; {
 			k, err := c.bulk.ReadReady(head[n:])
 			if err == ErrNotReady { //nolint:errorlint // it is not wrapped
-				c.deliver()
+				c.finishBatch()
 				return n, nil
 			}
 			c.stats.bytesRead.Add(int64(k))
@@ -57,42 +57,42 @@ func (c *Conn) bodies(head []byte) (n int, err error) {
 			}
 		}
 		h := parseFrameHeader(head)
-		if h.typ != frameData || h.has(flagPadded) || h.length < blockSize || h.length > int(c.opts.MaxFrameSize) {
-			c.deliver()
+		if h.typ != frameData || h.has(flagPadded) || h.length < minBlockSize || h.length > int(c.opts.MaxFrameSize) {
+			c.finishBatch()
 			return n, nil
 		}
 		if _, err := c.beginData(h, nil); err != nil {
 			return 0, err
 		}
-		if d.open && d.stream == nil { // nobody wants it
-			c.deliver()
+		if d.inProgress && d.stream == nil { // nobody wants it
+			c.finishBatch()
 			return 0, nil
 		}
 	}
 }
 
 // directData reads bytes of the open DATA frame into the memory of its stream, which only the reader sees until publish.
-func (c *Conn) directData() error {
+func (c *Conn) readDirectData() error {
 	r := &c.reader
 	d, v := &r.data, &r.data.stream.recv
-	if r.unyielded+r.queued+r.unpublished >= yieldAfter {
-		c.deliver()
+	if r.bytesSinceYield+r.queuedBytes+r.unpublishedBytes >= yieldAfterBytes {
+		c.finishBatch()
 	}
-	space := c.space()
+	space := c.directReadSpace()
 	n, err := c.bulk.ReadReady(space)
 	if err == ErrNotReady { //nolint:errorlint // it is not wrapped
-		c.deliver()
-		space = c.space()
+		c.finishBatch()
+		space = c.directReadSpace()
 		n, err = c.rw.Read(space)
 	}
 	if n > 0 {
 		c.stats.bytesRead.Add(int64(n))
-		v.fill.w += n
-		r.unpublished += int64(n)
-		d.left -= n
-		r.touch(d.stream)
-		if len(v.fill.room()) == 0 {
-			c.publish(d.stream)
+		v.pendingChunk.w += n
+		r.unpublishedBytes += int64(n)
+		d.remaining -= n
+		r.markForWake(d.stream)
+		if len(v.pendingChunk.freeSpace()) == 0 {
+			c.publishChunk(d.stream)
 		}
 		c.endData()
 	}
@@ -100,35 +100,35 @@ func (c *Conn) directData() error {
 }
 
 // space is where the next bytes of the open DATA frame go.
-func (c *Conn) space() []byte {
+func (c *Conn) directReadSpace() []byte {
 	d := &c.reader.data
 	v := &d.stream.recv
-	if v.fill == nil {
-		v.fill = newChunk(largeChunk)
+	if v.pendingChunk == nil {
+		v.pendingChunk = newChunk(largeChunkSize)
 	}
-	room := v.fill.room()
-	return room[:min(len(room), d.left)]
+	room := v.pendingChunk.freeSpace()
+	return room[:min(len(room), d.remaining)]
 }
 
 // publish gives the stream what was read for it directly.
-func (c *Conn) publish(s *Stream) {
+func (c *Conn) publishChunk(s *Stream) {
 	v := &s.recv
-	b := v.fill
+	b := v.pendingChunk
 	if b == nil {
 		return
 	}
-	v.fill = nil
+	v.pendingChunk = nil
 	n := b.len()
-	c.reader.unpublished -= int64(n)
+	c.reader.unpublishedBytes -= int64(n)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	switch {
 	case n == 0:
-	case v.err != nil || v.closed:
+	case v.err != nil || v.readClosed:
 	default:
-		c.reader.queued += int64(n)
-		if n >= blockSize {
-			v.data.link(b)
+		c.reader.queuedBytes += int64(n)
+		if n >= minBlockSize {
+			v.data.pushChunk(b)
 			return
 		}
 		v.data.push(b.Bytes())
@@ -137,52 +137,52 @@ func (c *Conn) publish(s *Stream) {
 }
 
 // deliver ends a batch: it gives back the connection's credit, and wakes the streams that something has come for.
-func (c *Conn) deliver() {
+func (c *Conn) finishBatch() {
 	r := &c.reader
-	for _, s := range r.touched {
-		c.publish(s)
+	for _, s := range r.streamsToWake {
+		c.publishChunk(s)
 	}
-	c.opts.Budget.queue(r.queued)
-	if r.acked && r.first != c.opts.Budget.window(c.opts.InitialWindow, c.client) {
+	c.opts.Budget.addQueued(r.queuedBytes)
+	if r.settingsAcked && r.initialWindow != c.opts.Budget.initialWindow(c.opts.InitialWindow, c.isClient) {
 		c.out.mu.Lock()
-		c.fitWindows()
+		c.announceInitialWindow()
 		c.out.mu.Unlock()
 	}
-	r.unyielded += r.queued
-	r.queued = 0
-	if r.consumed >= int64(c.opts.ConnWindow)/4 {
+	r.bytesSinceYield += r.queuedBytes
+	r.queuedBytes = 0
+	if r.unreturnedCredit >= int64(c.opts.ConnWindow)/4 {
 		// Connection credit goes back whether streams are read or not: a stalled one must not hold up the others.
-		c.windowUpdate(0, uint32(r.consumed))
-		r.window += r.consumed
-		r.consumed = 0
+		c.sendWindowUpdate(0, uint32(r.unreturnedCredit))
+		r.window += r.unreturnedCredit
+		r.unreturnedCredit = 0
 	}
-	for i, s := range r.touched {
-		r.touched[i] = nil
-		s.recv.touched = false
-		if s.recv.fresh || s.recv.parked.Load() {
-			if r.started++; r.started%yieldStarts == 0 {
+	for i, s := range r.streamsToWake {
+		r.streamsToWake[i] = nil
+		s.recv.wakePending = false
+		if s.recv.needsHandler || s.recv.parked.Load() {
+			if r.startedGoroutines++; r.startedGoroutines%yieldAfterStarts == 0 {
 				runtime.Gosched()
 			}
 		}
-		if s.recv.fresh {
-			s.recv.fresh = false
-			c.opts.Workers.start(job{s: s})
+		if s.recv.needsHandler {
+			s.recv.needsHandler = false
+			c.opts.Workers.start(handlerJob{stream: s})
 		} else {
-			s.wake()
+			s.wakeReader()
 		}
 	}
-	r.touched = r.touched[:0]
-	if r.unyielded >= yieldAfter {
-		r.unyielded = 0
+	r.streamsToWake = r.streamsToWake[:0]
+	if r.bytesSinceYield >= yieldAfterBytes {
+		r.bytesSinceYield = 0
 		runtime.Gosched()
 	}
 }
 
 // yieldStarts is how many goroutines the reader starts before it lets them run. Most of them end, or wait with little; thousands that
 // wait for their turn, as when all clients come back at once, would take 8 KiB of stack each.
-const yieldStarts = 32
+const yieldAfterStarts = 32
 
 // yieldAfter is how many body bytes the reader puts into queues before it lets the streams run that they are for. A reader that
 // goes on for as long as the transport has bytes fills queues with more than a processor's cache holds, and every copy
 // from there on waits for memory.
-const yieldAfter = 64 << 10
+const yieldAfterBytes = 64 << 10

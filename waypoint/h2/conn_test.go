@@ -19,22 +19,22 @@ import (
 )
 
 // pair is a server and a client of this package over TLS on loopback.
-func pair(t testing.TB, so, co Options, handler func(*Stream)) (server, client *Conn) {
+func newConnPair(t testing.TB, so, co Options, handler func(*Stream)) (server, client *Conn) {
 	t.Helper()
 	ready := make(chan *Conn, 1)
-	addr := listen(t, func(nc net.Conn) {
+	addr := listenTLS(t, func(nc net.Conn) {
 		c := NewServer(nc, so, handler)
 		ready <- c
 		_ = c.Serve()
 	})
-	client = dialOurs(t, addr, co)
+	client = dialClient(t, addr, co)
 	server = <-ready
 	t.Cleanup(func() { server.Close(nil) })
 	return server, client
 }
 
 // rawClient is a peer that reads and writes frames only when told to.
-func rawClient(t testing.TB, addr string) (*http2.Framer, net.Conn) {
+func dialRawClient(t testing.TB, addr string) (*http2.Framer, net.Conn) {
 	t.Helper()
 	nc, err := tls.Dial("tcp", addr, clientTLS())
 	if err != nil {
@@ -60,12 +60,12 @@ func waitDone(t testing.TB, c *Conn) error {
 func connectHead() *message.Head { return &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"} }
 
 // A peer that does not answer a PING loses its connection.
-func TestUnansweredPing(t *testing.T) {
+func TestKeepaliveTimeoutClosesConnection(t *testing.T) {
 	done := make(chan error, 1)
-	addr := listen(t, func(nc net.Conn) {
-		done <- NewServer(nc, Options{KeepaliveInterval: 5 * time.Millisecond, KeepaliveTimeout: 20 * time.Millisecond}, echo).Serve()
+	addr := listenTLS(t, func(nc net.Conn) {
+		done <- NewServer(nc, Options{KeepaliveInterval: 5 * time.Millisecond, KeepaliveTimeout: 20 * time.Millisecond}, echoHandler).Serve()
 	})
-	rawClient(t, addr)
+	dialRawClient(t, addr)
 	var ce *ConnError
 	if err := <-done; !errors.As(err, &ce) {
 		t.Error(err)
@@ -74,8 +74,8 @@ func TestUnansweredPing(t *testing.T) {
 
 func TestPrefaceTimeout(t *testing.T) {
 	done := make(chan error, 1)
-	addr := listen(t, func(nc net.Conn) {
-		done <- NewServer(nc, Options{PrefaceTimeout: 20 * time.Millisecond}, echo).Serve()
+	addr := listenTLS(t, func(nc net.Conn) {
+		done <- NewServer(nc, Options{PrefaceTimeout: 20 * time.Millisecond}, echoHandler).Serve()
 	})
 	nc, err := tls.Dial("tcp", addr, clientTLS())
 	if err != nil {
@@ -87,13 +87,13 @@ func TestPrefaceTimeout(t *testing.T) {
 	}
 }
 
-func TestDrainGrace(t *testing.T) {
-	server, client := pair(t, Options{}, Options{}, echo)
-	s := open(t, client, connectHead(), false)
+func TestShutdownGraceResetsStreams(t *testing.T) {
+	server, client := newConnPair(t, Options{}, Options{}, echoHandler)
+	s := openStream(t, client, connectHead(), false)
 	readHead(t, s)
 	server.Shutdown(50 * time.Millisecond)
 	var e *message.ResetError
-	if _, err := s.Read(make([]byte, 1)); !errors.As(err, &e) || !e.Lost {
+	if _, err := s.Read(make([]byte, 1)); !errors.As(err, &e) || !e.ConnLost {
 		t.Error(err)
 	}
 	if err := waitDone(t, server); err == nil {
@@ -102,18 +102,18 @@ func TestDrainGrace(t *testing.T) {
 }
 
 // A peer that reads nothing must not hold up the reader: PINGs and credit still arrive, other limits still hold.
-func TestBlockedOutput(t *testing.T) {
+func TestBlockedOutputDoesNotBlockReader(t *testing.T) {
 	blocked := make(chan *Conn, 1)
-	addr := listen(t, func(nc net.Conn) {
+	addr := listenTLS(t, func(nc net.Conn) {
 		c := NewServer(nc, Options{}, func(s *Stream) {
 			readHead(t, s)
-			_ = s.WriteHead(ok(), false)
-			_, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 64 << 20})
+			_ = s.WriteHead(okResponse(), false)
+			_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 64 << 20})
 		})
 		blocked <- c
 		_ = c.Serve()
 	})
-	fr, _ := rawClient(t, addr)
+	fr, _ := dialRawClient(t, addr)
 	c := <-blocked
 	_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: maxWindow})
 	_ = fr.WriteWindowUpdate(0, 1<<30)
@@ -131,7 +131,7 @@ func TestBlockedOutput(t *testing.T) {
 	c.out.mu.Lock()
 	waiting := len(c.out.buf.b)
 	c.out.mu.Unlock()
-	if waiting > outputBound+2*largestFrame {
+	if waiting > maxPendingOutput+2*maxSendFrameSize {
 		t.Errorf("%d bytes wait", waiting)
 	}
 	// A flood of PINGs whose answers are not read ends the connection.
@@ -164,8 +164,8 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 		_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 24})
 		_ = fr.WriteWindowUpdate(0, 1<<24)
 	}()
-	s := open(t, c, connectHead(), false)
-	go func() { _, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 1 << 20}) }()
+	s := openStream(t, c, connectHead(), false)
+	go func() { _, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20}) }()
 	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		time.Sleep(10 * time.Millisecond)
 		return !c.CanOpen()
@@ -178,18 +178,18 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 }
 
 // A head needs no window: it goes out while other streams have used up the connection's.
-func TestHeadsPassWithoutWindow(t *testing.T) {
+func TestHeadersBypassFlowControl(t *testing.T) {
 	served := make(chan *Conn, 1)
-	addr := listen(t, func(nc net.Conn) {
+	addr := listenTLS(t, func(nc net.Conn) {
 		c := NewServer(nc, Options{}, func(s *Stream) {
 			readHead(t, s)
-			_ = s.WriteHead(ok(), false)
-			_, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 1 << 20})
+			_ = s.WriteHead(okResponse(), false)
+			_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20})
 		})
 		served <- c
 		_ = c.Serve()
 	})
-	fr, _ := rawClient(t, addr)
+	fr, _ := dialRawClient(t, addr)
 	c := <-served
 	_ = fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: maxWindow})
 	const streams = 40 // each may use a little of what is left to small ones; see share.go
@@ -225,8 +225,8 @@ func TestHeadsPassWithoutWindow(t *testing.T) {
 
 func TestTunnelClose(t *testing.T) {
 	t.Run("the peer ends too", func(t *testing.T) {
-		_, client := pair(t, Options{}, Options{}, echo)
-		s := open(t, client, connectHead(), false)
+		_, client := newConnPair(t, Options{}, Options{}, echoHandler)
+		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		tun := s.Tunnel()
 		if _, err := tun.Write([]byte("last words")); err != nil {
@@ -241,14 +241,14 @@ func TestTunnelClose(t *testing.T) {
 		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
 	t.Run("the peer has sent what nobody reads", func(t *testing.T) {
-		_, client := pair(t, Options{}, Options{}, func(s *Stream) {
+		_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
-			_ = s.WriteHead(ok(), false)
+			_ = s.WriteHead(okResponse(), false)
 			_ = s.Await() // the bytes are there
 			_, _ = s.Write([]byte("last words"))
 			_ = s.Tunnel().Close()
 		})
-		s := open(t, client, connectHead(), false)
+		s := openStream(t, client, connectHead(), false)
 		s.OnReset(func(e *message.ResetError) { t.Error("a reset, which may overtake the last words:", e) })
 		readHead(t, s)
 		if _, err := s.Write([]byte("more")); err != nil {
@@ -262,15 +262,15 @@ func TestTunnelClose(t *testing.T) {
 	t.Run("the peer does not end", func(t *testing.T) {
 		reset := make(chan *message.ResetError, 1)
 		got := make(chan string, 1)
-		_, client := pair(t, Options{}, Options{}, func(s *Stream) {
+		_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 			s.OnReset(func(e *message.ResetError) { reset <- e })
 			readHead(t, s)
-			_ = s.WriteHead(ok(), false)
+			_ = s.WriteHead(okResponse(), false)
 			b, _ := io.ReadAll(s)
 			got <- string(b)
-			<-s.c.Done()
+			<-s.conn.Done()
 		})
-		s := open(t, client, connectHead(), false)
+		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		tun := s.Tunnel()
 		_, _ = tun.Write([]byte("last words"))
@@ -285,17 +285,17 @@ func TestTunnelClose(t *testing.T) {
 }
 
 func TestCloseEndsABlockedWrite(t *testing.T) {
-	inTime(t, Options{}, Options{}, func(s *Stream) {
+	withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
-		_ = s.WriteHead(ok(), false)
-		<-s.c.Done()
+		_ = s.WriteHead(okResponse(), false)
+		<-s.conn.Done()
 	}, func(_, client *Conn) {
-		s := open(t, client, connectHead(), false)
+		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		tun := s.Tunnel()
 		failed := make(chan error, 1)
 		go func() {
-			_, err := io.Copy(struct{ io.Writer }{tun}, &pattern{n: 1 << 20})
+			_, err := io.Copy(struct{ io.Writer }{tun}, &patternReader{n: 1 << 20})
 			failed <- err
 		}()
 		synctest.Wait()
@@ -312,12 +312,12 @@ func TestCloseEndsABlockedWrite(t *testing.T) {
 }
 
 // A head that waits for room in the output learns that the connection has broken, although the connection does not know its stream yet.
-func TestHeadWaitsForABrokenConnection(t *testing.T) {
+func TestBlockedHeadersFailOnConnectionLoss(t *testing.T) {
 	near, far := net.Pipe() // nobody reads from far
 	c := NewClient(near, Options{})
 	served := make(chan error, 1)
 	go func() { served <- c.Serve() }()
-	long := get("/")
+	long := getRequest("/")
 	long.Fields.Append("x", strings.Repeat("v", 50_000))
 	const streams = 8
 	all := make([]*Stream, streams)
@@ -339,7 +339,7 @@ func TestHeadWaitsForABrokenConnection(t *testing.T) {
 		select {
 		case err := <-heads:
 			var e *message.ResetError
-			if errors.As(err, &e) && e.Refused() {
+			if errors.As(err, &e) && e.IsRefusedStream() {
 				failed++
 			} else if err != nil {
 				t.Error(err)
@@ -362,10 +362,10 @@ func TestHeadWaitsForABrokenConnection(t *testing.T) {
 	}
 }
 
-func TestLargeFrameOptionBoundsOnlyData(t *testing.T) {
+func TestLargeMaxFrameSizeAppliesOnlyToData(t *testing.T) {
 	done := make(chan error, 1)
-	addr := listen(t, func(nc net.Conn) { done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echo).Serve() })
-	fr, nc := rawClient(t, addr)
+	addr := listenTLS(t, func(nc net.Conn) { done <- NewServer(nc, Options{MaxFrameSize: 1 << 20}, echoHandler).Serve() })
+	fr, nc := dialRawClient(t, addr)
 	block := []byte{0x83, 0x86, 0x84, 0x01, 0x01, 'a'} // POST / on a
 	_ = fr.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block, EndHeaders: true})
 	if err := fr.WriteData(1, true, make([]byte, 60<<10)); err != nil {
@@ -380,22 +380,22 @@ func TestLargeFrameOptionBoundsOnlyData(t *testing.T) {
 }
 
 // Whoever learns that a stream has ended may open the next one: neither side counts it any more.
-func TestAllPlacesInUse(t *testing.T) {
-	const places = 4
-	server, client := pair(t, Options{MaxConcurrentStreams: places}, Options{PeerMaxStreams: places}, func(s *Stream) {
+func TestStreamSlotIsReusableImmediately(t *testing.T) {
+	const slots = 4
+	server, client := newConnPair(t, Options{MaxConcurrentStreams: slots}, Options{PeerMaxStreams: slots}, func(s *Stream) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
-		_ = s.WriteHead(ok(), false)
+		_ = s.WriteHead(okResponse(), false)
 		_, _ = s.Write([]byte("x"))
 		_ = s.CloseWrite(nil)
 	})
 	var all sync.WaitGroup
-	for range places {
+	for range slots {
 		all.Go(func() {
 			for range 2000 {
 				s, err := client.Open()
 				if err == nil {
-					err = s.WriteHead(get("/"), true)
+					err = s.WriteHead(getRequest("/"), true)
 				}
 				if err == nil {
 					_, err = s.ReadHead(new(message.Head))
@@ -416,13 +416,13 @@ func TestAllPlacesInUse(t *testing.T) {
 	}
 }
 
-func TestOnResetAfterTheFact(t *testing.T) {
-	_, client := pair(t, Options{}, Options{}, func(s *Stream) { s.Reset(message.RefusedStream) })
-	s := open(t, client, get("/"), true)
+func TestOnResetReportsEarlierReset(t *testing.T) {
+	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) { s.Reset(message.RefusedStream) })
+	s := openStream(t, client, getRequest("/"), true)
 	var h message.Head
 	_, err := s.ReadHead(&h)
 	var e *message.ResetError
-	if !errors.As(err, &e) || !e.Refused() {
+	if !errors.As(err, &e) || !e.IsRefusedStream() {
 		t.Fatal(err)
 	}
 	// ReadHead knows of the reset a moment before it is reported: the call comes within OnReset or right after it.
@@ -443,12 +443,12 @@ func TestOnResetAfterTheFact(t *testing.T) {
 }
 
 // Thousands of idle tunnels hold next to nothing: the bound is for both ends, which live in this process.
-func TestIdleTunnelsAreCheap(t *testing.T) {
+func TestIdleTunnelMemoryUse(t *testing.T) {
 	const conns, streams = 40, 99
-	addr := serveOurs(t, func(s *Stream) {
+	addr := startServer(t, func(s *Stream) {
 		var h message.Head
 		_, _ = s.ReadHead(&h)
-		_ = s.WriteHead(ok(), false)
+		_ = s.WriteHead(okResponse(), false)
 		_ = s.Await()
 	})
 	measure := func() uint64 {
@@ -460,9 +460,9 @@ func TestIdleTunnelsAreCheap(t *testing.T) {
 	}
 	before := measure()
 	for range conns {
-		c := dialOurs(t, addr, Options{})
+		c := dialClient(t, addr, Options{})
 		for range streams {
-			s := open(t, c, connectHead(), false)
+			s := openStream(t, c, connectHead(), false)
 			readHead(t, s)
 		}
 	}
@@ -475,31 +475,31 @@ func TestIdleTunnelsAreCheap(t *testing.T) {
 
 // HTTP/2 inside an HBONE tunnel: a connection whose transport is a stream of another.
 func TestConnectionInsideATunnel(t *testing.T) {
-	outerServer, outerClient := pair(t, Options{}, Options{}, func(s *Stream) {
+	outerServer, outerClient := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
-		_ = s.WriteHead(ok(), false)
-		_ = NewServer(s.Tunnel(), Options{}, echo).Serve()
+		_ = s.WriteHead(okResponse(), false)
+		_ = NewServer(s.Tunnel(), Options{}, echoHandler).Serve()
 	})
-	tun := open(t, outerClient, connectHead(), false)
+	tun := openStream(t, outerClient, connectHead(), false)
 	readHead(t, tun)
 	inner := NewClient(tun.Tunnel(), Options{})
 	go func() { _ = inner.Serve() }()
 	var all sync.WaitGroup
-	_, want := sum(t, &pattern{n: 1 << 20})
+	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	streams := make([]*Stream, 20)
 	for i := range streams { // before any has a body: a connection whose output is full opens none
-		streams[i] = open(t, inner, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
+		streams[i] = openStream(t, inner, &message.Head{Method: "POST", Scheme: "http", Authority: "a", Path: "/"}, false)
 	}
 	for _, s := range streams {
 		all.Go(func() {
-			_, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 1 << 20})
+			_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20})
 			_ = s.CloseWrite(nil)
 		})
 		all.Go(func() {
 			if _, err := s.ReadHead(new(message.Head)); err != nil {
 				t.Error(err)
 			}
-			if n, got := sum(t, s); n != 1<<20 || got != want {
+			if n, got := readChecksum(t, s); n != 1<<20 || got != want {
 				t.Errorf("%d bytes, %x", n, got)
 			}
 		})

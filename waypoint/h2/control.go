@@ -13,93 +13,93 @@ const settingsCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
-		return connError(message.FrameSizeError, "SETTINGS frame has an invalid length")
+		return newConnError(message.FrameSizeError, "SETTINGS frame has an invalid length")
 	}
 	if h.has(flagAck) {
-		c.reader.acked = true
-		c.windowsFit()
+		c.reader.settingsAcked = true
+		c.applyAckedWindow()
 		c.mu.Lock()
-		if !c.life.settingsSent.IsZero() {
-			c.path.measured(time.Since(c.life.settingsSent))
-			c.life.settingsSent = time.Time{}
+		if !c.lifecycle.settingsSentAt.IsZero() {
+			c.rttStats.recordSample(time.Since(c.lifecycle.settingsSentAt))
+			c.lifecycle.settingsSentAt = time.Time{}
 		}
 		c.mu.Unlock()
-		return c.spendControl(1, "SETTINGS acknowledgement")
+		return c.chargeControlFrames(1, "SETTINGS acknowledgement")
 	}
-	if err := c.spendControl(settingsCost*max(1, len(p)/6), "SETTINGS"); err != nil {
+	if err := c.chargeControlFrames(settingsCost*max(1, len(p)/6), "SETTINGS"); err != nil {
 		return err
 	}
-	if !c.reader.settled {
-		c.reader.settled = true
+	if !c.reader.settingsReceived {
+		c.reader.settingsReceived = true
 		c.mu.Lock()
-		c.life.settled = true
-		c.schedule(time.Now())
+		c.lifecycle.settingsReceived = true
+		c.scheduleTimer(time.Now())
 		c.mu.Unlock()
 	}
 	// One step, so that no stream sends what the settings allow before they are acknowledged.
 	c.out.mu.Lock()
 	defer c.out.mu.Unlock()
 	for ; len(p) > 0; p = p[6:] {
-		if err := c.apply(setting{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
+		if err := c.applySetting(setting{binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])}); err != nil {
 			return err
 		}
 	}
-	if !c.out.controlLocked(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendFrameHeader(b, 0, frameSettings, flagAck, 0) }) {
-		return errFlooded
+	if !c.out.queueControlLocked(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendFrameHeader(b, 0, frameSettings, flagAck, 0) }) {
+		return errControlFlood
 	}
 	return nil
 }
 
 // apply takes one setting. Callers hold out.mu.
-func (c *Conn) apply(s setting) error {
+func (c *Conn) applySetting(s setting) error {
 	o := &c.out
 	switch s.id {
 	case settingHeaderTableSize:
 		o.enc.setTableSize(s.value)
 	case settingEnablePush:
-		if s.value > 1 || c.client && s.value != 0 {
-			return connError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")
+		if s.value > 1 || c.isClient && s.value != 0 {
+			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")
 		}
 	case settingMaxConcurrentStreams:
 		c.mu.Lock()
-		c.maxStreams = s.value
+		c.peerMaxStreams = s.value
 		c.mu.Unlock()
 	case settingInitialWindowSize:
 		if s.value > maxWindow {
-			return connError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE above 2^31-1")
+			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE above 2^31-1")
 		}
-		return c.applyWindow(int64(s.value))
+		return c.applyPeerWindow(int64(s.value))
 	case settingMaxFrameSize:
 		if s.value < defaultMaxFrameSize || s.value > maxFrameSize {
-			return connError(message.ProtocolError, "SETTINGS_MAX_FRAME_SIZE out of range")
+			return newConnError(message.ProtocolError, "SETTINGS_MAX_FRAME_SIZE out of range")
 		}
-		o.peerMaxFrame = int(min(s.value, largestFrame))
+		o.peerMaxFrame = int(min(s.value, maxSendFrameSize))
 	case settingEnableConnectProtocol:
-		if s.value > 1 || s.value == 0 && o.peerConnect {
-			return connError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
+		if s.value > 1 || s.value == 0 && o.peerExtendedConnect {
+			return newConnError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
-		o.peerConnect = s.value == 1
+		o.peerExtendedConnect = s.value == 1
 	}
 	return nil
 }
 
 // largestFrame is the longest frame that we send, whatever the peer takes: longer ones save nothing and keep the streams
 // beside them waiting.
-const largestFrame = 32 << 10
+const maxSendFrameSize = 32 << 10
 
 // applyWindow changes the sending window of every stream (RFC 9113, 6.9.2). Callers hold out.mu.
-func (c *Conn) applyWindow(size int64) error {
+func (c *Conn) applyPeerWindow(size int64) error {
 	delta := size - c.out.peerWindow
 	c.out.peerWindow = size
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, s := range c.streams {
-		s.send.most += delta
+		s.send.peakWindow += delta
 		if s.send.window += delta; s.send.window > maxWindow {
-			return connError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
+			return newConnError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
 		if s.send.window > 0 {
-			s.send.credit.Signal()
+			s.send.creditCond.Signal()
 		}
 	}
 	return nil
@@ -108,65 +108,65 @@ func (c *Conn) applyWindow(size int64) error {
 func (c *Conn) onPing(h frameHeader, p []byte) error {
 	data := [8]byte(p)
 	if h.has(flagAck) {
-		c.pong(data)
-		return c.spendControl(1, "PING acknowledgement")
+		c.onPingAck(data)
+		return c.chargeControlFrames(1, "PING acknowledgement")
 	}
-	if err := c.spendControl(1, "PING"); err != nil {
+	if err := c.chargeControlFrames(1, "PING"); err != nil {
 		return err
 	}
-	if !c.out.control(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendPing(b, true, data) }) {
-		return errFlooded
+	if !c.out.queueControl(c.opts.Limits.MaxQueuedControls, func(b []byte) []byte { return appendPing(b, true, data) }) {
+		return errControlFlood
 	}
 	return nil
 }
 
 func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
-	if err := c.spendControl(1, "WINDOW_UPDATE"); err != nil {
+	if err := c.chargeControlFrames(1, "WINDOW_UPDATE"); err != nil {
 		return err
 	}
 	n := int64(binary.BigEndian.Uint32(p) & maxWindow)
 	o := &c.out
 	if h.streamID == 0 {
 		if n == 0 {
-			return connError(message.ProtocolError, "WINDOW_UPDATE of 0 on the connection")
+			return newConnError(message.ProtocolError, "WINDOW_UPDATE of 0 on the connection")
 		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
 		if o.window += n; o.window > maxWindow {
-			return connError(message.FlowControlError, "the connection's window exceeds 2^31-1")
+			return newConnError(message.FlowControlError, "the connection's window exceeds 2^31-1")
 		}
-		o.share.grown(o.window)
-		c.shareAgain()
-		o.passOn()
+		o.share.updateMarks(o.window)
+		c.wakeShareWaiters()
+		o.wakeNextWaiter()
 		return nil
 	}
-	s := c.lookup(h.streamID)
+	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.idle(h.streamID) && !c.tooLate(h.streamID) {
-			return connError(message.ProtocolError, "WINDOW_UPDATE on an idle stream")
+		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
+			return newConnError(message.ProtocolError, "WINDOW_UPDATE on an idle stream")
 		}
 		return nil
 	}
 	if n == 0 {
-		return c.streamError(s, message.ProtocolError, "WINDOW_UPDATE of 0")
+		return c.resetForPeerError(s, message.ProtocolError, "WINDOW_UPDATE of 0")
 	}
 	o.mu.Lock()
-	s.grant(n)
+	s.addSendCredit(n)
 	overflow := s.send.window > maxWindow
 	o.mu.Unlock()
 	if overflow {
-		return c.streamError(s, message.FlowControlError, "the stream's window exceeds 2^31-1")
+		return c.resetForPeerError(s, message.FlowControlError, "the stream's window exceeds 2^31-1")
 	}
 	return nil
 }
 
 func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
-	s := c.lookup(h.streamID)
+	s := c.lookupStream(h.streamID)
 	if s == nil {
-		if c.idle(h.streamID) && !c.tooLate(h.streamID) {
-			return connError(message.ProtocolError, "RST_STREAM on an idle stream")
+		if c.isIdleStream(h.streamID) && !c.isAfterGoAway(h.streamID) {
+			return newConnError(message.ProtocolError, "RST_STREAM on an idle stream")
 		}
-		return c.spendControl(1, "RST_STREAM")
+		return c.chargeControlFrames(1, "RST_STREAM")
 	}
 	c.out.mu.Lock()
 	responded := s.send.sentData
@@ -175,15 +175,15 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 	// A rapid reset attack needs a client that does not wait for responses. Healthy
 	// clients do reset streams that have delivered data: ztunnel does so when an
 	// application aborts a connection, and one HBONE connection carries many of those.
-	if c.client || responded {
+	if c.isClient || responded {
 		return nil
 	}
-	return c.spendReset()
+	return c.chargeReset()
 }
 
 // onPriority only checks: priorities are deprecated (RFC 9113, 5.3.2), and nothing here follows them.
 func (c *Conn) onPriority(h frameHeader, p []byte) error {
-	if err := c.spendControl(1, "PRIORITY"); err != nil {
+	if err := c.chargeControlFrames(1, "PRIORITY"); err != nil {
 		return err
 	}
 	code := message.FrameSizeError
@@ -193,37 +193,37 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 		}
 		code = message.ProtocolError // a stream cannot depend on itself
 	}
-	if s := c.lookup(h.streamID); s != nil {
-		return c.streamError(s, code, "invalid PRIORITY frame")
+	if s := c.lookupStream(h.streamID); s != nil {
+		return c.resetForPeerError(s, code, "invalid PRIORITY frame")
 	}
-	if c.idle(h.streamID) {
+	if c.isIdleStream(h.streamID) {
 		// A stream that is idle cannot be reset (RFC 9113, 6.4).
-		return connError(code, "invalid PRIORITY frame on an idle stream")
+		return newConnError(code, "invalid PRIORITY frame on an idle stream")
 	}
 	return nil
 }
 
 func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
-	if err := c.spendControl(1, "GOAWAY"); err != nil {
+	if err := c.chargeControlFrames(1, "GOAWAY"); err != nil {
 		return err
 	}
 	last := binary.BigEndian.Uint32(p) & maxStreamID
 	code := message.ResetCode(binary.BigEndian.Uint32(p[4:]))
 	reason := string(p[8:min(len(p), 8+256)])
-	if !c.client {
+	if !c.isClient {
 		return nil // it says only that the client takes no pushed streams
 	}
 	var refused []*Stream
 	c.mu.Lock()
-	c.goAway, c.peerAway, c.draining = true, true, true
+	c.goingAway, c.goAwayReceived, c.draining = true, true, true
 	for id, s := range c.streams {
 		if id > last {
 			refused = append(refused, s)
 		}
 	}
-	finish := c.active == 0
+	finish := c.openStreams == 0
 	c.mu.Unlock()
-	c.away()
+	c.notifyGoAway()
 	cause := &ConnError{Code: code, Remote: true, Reason: reason}
 	for _, s := range refused {
 		s.fail(&message.ResetError{Code: message.RefusedStream, Remote: true, Cause: cause})
@@ -232,7 +232,7 @@ func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
 		if code != message.NoError {
 			return cause
 		}
-		c.end(nil)
+		c.terminate(nil)
 	}
 	return nil
 }

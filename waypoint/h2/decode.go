@@ -20,35 +20,35 @@ const (
 
 // block is the header block that the reader is in the middle of: HEADERS and perhaps CONTINUATION. Fields are checked as the
 // decoder emits them (RFC 9113, 8.2 and 8.3).
-type block struct {
-	open          bool   // END_HEADERS has not come
-	parts         []byte // what has come until then; the decoder would keep the memory that it takes for as long as the connection lasts
+type headerBlock struct {
+	incomplete    bool   // END_HEADERS has not come
+	fragments     []byte // what has come until then; the decoder would keep the memory that it takes for as long as the connection lasts
 	kind          blockKind
-	id            uint32
-	end           bool // END_STREAM
+	streamID      uint32
+	endStream     bool // END_STREAM
 	stream        *Stream
 	continuations int
-	after         message.ResetCode // that a block leads to which is discarded; NoError: none
+	resetCode     message.ResetCode // that a block leads to which is discarded; NoError: none
 
 	head *message.Head // where the fields go; nil: discarded
 
 	maxSize, maxFields int
-	size, count        int
+	size, fieldCount   int
 	tooLarge           bool
-	bad                string // what is malformed; "" if nothing is
+	malformedReason    string // what is malformed; "" if nothing is
 
-	connectProtocol bool // extended CONNECT may be used
-	regular         bool // a regular field came
-	seen            pseudo
-	contentLength   int64 // -1: none
-	crumbs          []string
-	cookieAt        int
+	allowExtendedConnect bool // extended CONNECT may be used
+	sawRegularHeader     bool // a regular field came
+	seenPseudo           pseudoHeaderSet
+	contentLength        int64 // -1: none
+	cookieCrumbs         []string
+	cookieIndex          int
 }
 
-type pseudo uint8
+type pseudoHeaderSet uint8
 
 const (
-	pseudoMethod pseudo = 1 << iota
+	pseudoMethod pseudoHeaderSet = 1 << iota
 	pseudoScheme
 	pseudoAuthority
 	pseudoPath
@@ -57,73 +57,73 @@ const (
 )
 
 // begin makes b ready for the fields of the next block.
-func (b *block) begin(kind blockKind, head *message.Head) {
+func (b *headerBlock) begin(kind blockKind, head *message.Head) {
 	b.kind, b.head = kind, head
-	b.size, b.count, b.tooLarge, b.bad = 0, 0, false, ""
-	b.regular, b.seen, b.contentLength = false, 0, -1
-	clear(b.crumbs)
-	b.crumbs = b.crumbs[:0]
-	b.cookieAt = -1
+	b.size, b.fieldCount, b.tooLarge, b.malformedReason = 0, 0, false, ""
+	b.sawRegularHeader, b.seenPseudo, b.contentLength = false, 0, -1
+	clear(b.cookieCrumbs)
+	b.cookieCrumbs = b.cookieCrumbs[:0]
+	b.cookieIndex = -1
 }
 
-func (b *block) fail(reason string) {
-	if b.bad == "" {
-		b.bad = reason
+func (b *headerBlock) markMalformed(reason string) {
+	if b.malformedReason == "" {
+		b.malformedReason = reason
 	}
 }
 
 // emit takes one field from the decoder. It returns false when no more fields are wanted.
-func (b *block) emit(f hpack.HeaderField) bool {
+func (b *headerBlock) addField(f hpack.HeaderField) bool {
 	b.size += len(f.Name) + len(f.Value) + 32
-	b.count++
-	if b.size > b.maxSize || b.count > b.maxFields {
+	b.fieldCount++
+	if b.size > b.maxSize || b.fieldCount > b.maxFields {
 		b.tooLarge = true
 		return false
 	}
-	if b.head == nil || b.bad != "" {
+	if b.head == nil || b.malformedReason != "" {
 		return true
 	}
 	if strings.HasPrefix(f.Name, ":") {
-		b.pseudo(f.Name, f.Value)
+		b.addPseudoHeader(f.Name, f.Value)
 		return true
 	}
-	b.regular = true
+	b.sawRegularHeader = true
 	if !header.ValidName(f.Name) {
-		b.fail("header name is empty, is not lowercase or contains an invalid character")
+		b.markMalformed("header name is empty, is not lowercase or contains an invalid character")
 		return true
 	}
 	value := strings.Trim(f.Value, " \t")
 	if !header.ValidValue([]byte(value)) {
-		b.fail("value of header " + f.Name + " contains a control character")
+		b.markMalformed("value of header " + f.Name + " contains a control character")
 		return true
 	}
 	id := header.Lookup(f.Name)
 	switch id {
 	case header.Connection, header.KeepAlive, header.ProxyConnection, header.TransferEncoding, header.Upgrade:
-		b.fail("connection-specific header " + f.Name + " is not allowed in HTTP/2")
+		b.markMalformed("connection-specific header " + f.Name + " is not allowed in HTTP/2")
 		return true
 	case header.TE:
 		if !strings.EqualFold(value, "trailers") {
-			b.fail("te header has a value other than trailers")
+			b.markMalformed("te header has a value other than trailers")
 			return true
 		}
 		if b.head.Fields.Has(id) {
 			return true
 		}
 	case header.ContentLength:
-		n, ok := header.ParseLength(f.Value) // no space around it (RFC 9113, 8.2.1)
+		n, ok := header.ParseContentLength(f.Value) // no space around it (RFC 9113, 8.2.1)
 		if !ok || b.contentLength >= 0 {
-			b.fail("invalid or duplicate content-length")
+			b.markMalformed("invalid or duplicate content-length")
 			return true
 		}
 		b.contentLength = n
 	case header.Cookie:
 		if b.kind == blockRequest {
-			b.crumbs = append(b.crumbs, value)
-			if b.cookieAt >= 0 {
+			b.cookieCrumbs = append(b.cookieCrumbs, value)
+			if b.cookieIndex >= 0 {
 				return true
 			}
-			b.cookieAt = b.head.Fields.Len()
+			b.cookieIndex = b.head.Fields.Len()
 		}
 	}
 	if id != header.Other {
@@ -134,8 +134,8 @@ func (b *block) emit(f hpack.HeaderField) bool {
 	return true
 }
 
-func (b *block) pseudo(name, value string) {
-	var which pseudo
+func (b *headerBlock) addPseudoHeader(name, value string) {
+	var which pseudoHeaderSet
 	var dst *string
 	switch name {
 	case ":method":
@@ -151,43 +151,43 @@ func (b *block) pseudo(name, value string) {
 	case ":status":
 		which = pseudoStatus
 	default:
-		b.fail("unknown pseudo-header")
+		b.markMalformed("unknown pseudo-header")
 		return
 	}
 	switch {
 	case b.kind == blockTrailer:
-		b.fail("pseudo-header " + name + " in trailers")
+		b.markMalformed("pseudo-header " + name + " in trailers")
 	case (which == pseudoStatus) != (b.kind == blockResponse):
-		b.fail("pseudo-header " + name + " is not allowed in this message type")
-	case b.regular:
-		b.fail("pseudo-header " + name + " after a regular header")
-	case b.seen&which != 0:
-		b.fail("pseudo-header " + name + " is duplicated")
-	case which == pseudoProtocol && !b.connectProtocol:
-		b.fail("extended CONNECT is not enabled")
+		b.markMalformed("pseudo-header " + name + " is not allowed in this message type")
+	case b.sawRegularHeader:
+		b.markMalformed("pseudo-header " + name + " after a regular header")
+	case b.seenPseudo&which != 0:
+		b.markMalformed("pseudo-header " + name + " is duplicated")
+	case which == pseudoProtocol && !b.allowExtendedConnect:
+		b.markMalformed("extended CONNECT is not enabled")
 	case which == pseudoStatus:
 		if len(value) != 3 || value[0] < '1' || value[0] > '9' || !isDigit(value[1]) || !isDigit(value[2]) {
-			b.fail(":status is not three digits")
+			b.markMalformed(":status is not three digits")
 			return
 		}
 		b.head.Status = int(value[0]-'0')*100 + int(value[1]-'0')*10 + int(value[2]-'0')
 	default:
 		*dst = value
 	}
-	b.seen |= which
+	b.seenPseudo |= which
 }
 
 // tooMuch says which limit a head is above whose tooLarge is set.
-func (b *block) tooMuch() *message.Malformed {
-	if b.count > b.maxFields {
-		return message.TooManyFields("http2", b.maxFields)
+func (b *headerBlock) limitError() *message.MalformedError {
+	if b.fieldCount > b.maxFields {
+		return message.TooManyHeaders("http2", b.maxFields)
 	}
-	return message.HeadTooLong("http2", b.maxSize)
+	return message.HeadersTooLarge("http2", b.maxSize)
 }
 
 // finish makes the checks that need the whole block. What it finds is in b.bad and b.tooLarge.
-func (b *block) finish() {
-	if b.bad != "" || b.tooLarge || b.head == nil {
+func (b *headerBlock) finish() {
+	if b.malformedReason != "" || b.tooLarge || b.head == nil {
 		return
 	}
 	switch b.kind {
@@ -195,70 +195,70 @@ func (b *block) finish() {
 		b.finishRequest()
 	case blockResponse:
 		switch s := b.head.Status; {
-		case b.seen&pseudoStatus == 0:
-			b.fail(":status is missing")
+		case b.seenPseudo&pseudoStatus == 0:
+			b.markMalformed(":status is missing")
 		case s > 599:
-			b.fail(":status is above 599")
+			b.markMalformed(":status is above 599")
 		case s == 101:
-			b.fail("status 101 is not allowed in HTTP/2") // RFC 9113, 8.6
-		case s < 200 && b.end:
-			b.fail("an informational response ends the stream")
+			b.markMalformed("status 101 is not allowed in HTTP/2") // RFC 9113, 8.6
+		case s < 200 && b.endStream:
+			b.markMalformed("an informational response ends the stream")
 		}
 	}
-	if len(b.crumbs) > 1 && b.bad == "" {
-		b.head.Fields.At(b.cookieAt).Value = strings.Join(b.crumbs, "; ")
+	if len(b.cookieCrumbs) > 1 && b.malformedReason == "" {
+		b.head.Fields.At(b.cookieIndex).Value = strings.Join(b.cookieCrumbs, "; ")
 	}
 }
 
-func (b *block) finishRequest() {
+func (b *headerBlock) finishRequest() {
 	h := b.head
 	if !validMethod(h.Method) {
-		b.fail(":method is missing, is not a valid token or contains lowercase letters")
+		b.markMalformed(":method is missing, is not a valid token or contains lowercase letters")
 		return
 	}
-	if !b.hostAsAuthority() {
+	if !b.mergeHostHeader() {
 		return
 	}
-	if h.Authority != "" && !validAuthority(h.Authority) || h.Authority == "" && b.seen&pseudoAuthority != 0 {
-		b.fail(":authority is not a valid host[:port]")
+	if h.Authority != "" && !validAuthority(h.Authority) || h.Authority == "" && b.seenPseudo&pseudoAuthority != 0 {
+		b.markMalformed(":authority is not a valid host[:port]")
 		return
 	}
-	extended := b.seen&pseudoProtocol != 0
+	extended := b.seenPseudo&pseudoProtocol != 0
 	switch {
 	case extended && (h.Method != "CONNECT" || !header.ValidToken(h.Upgrade)):
-		b.fail(":protocol is not a valid token or is used without CONNECT")
+		b.markMalformed(":protocol is not a valid token or is used without CONNECT")
 	case h.Method == "CONNECT" && !extended:
-		if b.seen&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
-			b.fail("CONNECT requires :authority and must not have :scheme or :path") // RFC 9113, 8.5
+		if b.seenPseudo&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
+			b.markMalformed("CONNECT requires :authority and must not have :scheme or :path") // RFC 9113, 8.5
 		}
 	case !validScheme(h.Scheme):
-		b.fail(":scheme is missing or invalid")
+		b.markMalformed(":scheme is missing or invalid")
 	case !validPath(h.Path, h.Method):
-		b.fail(":path is missing, does not begin with a slash, or has a space or control character")
+		b.markMalformed(":path is missing, does not begin with a slash, or has a space or control character")
 	case extended && h.Authority == "":
-		b.fail("extended CONNECT without :authority")
+		b.markMalformed("extended CONNECT without :authority")
 	case extended:
 		h.Method = "GET"
 	}
 }
 
 // hostAsAuthority takes Host out of the fields: it must say the same as :authority (RFC 9113, 8.3.1).
-func (b *block) hostAsAuthority() bool {
+func (b *headerBlock) mergeHostHeader() bool {
 	switch b.head.Fields.Count(header.Host) {
 	case 0:
 		return true
 	case 1:
 		host := b.head.Fields.Value(header.Host)
-		if b.head.Authority == "" && b.seen&pseudoAuthority == 0 && b.head.Method != "CONNECT" {
+		if b.head.Authority == "" && b.seenPseudo&pseudoAuthority == 0 && b.head.Method != "CONNECT" {
 			b.head.Authority = host
 		} else if !strings.EqualFold(host, b.head.Authority) {
-			b.fail("host differs from :authority")
+			b.markMalformed("host differs from :authority")
 			return false
 		}
 		b.head.Fields.Del(header.Host)
 		return true
 	default:
-		b.fail("duplicate host header")
+		b.markMalformed("duplicate host header")
 		return false
 	}
 }

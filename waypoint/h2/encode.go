@@ -15,33 +15,33 @@ const encoderTableSize = 4096
 
 // headEncoder turns heads into header blocks. It belongs to output.mu, since the order of its calls must be the order of the
 // frames.
-type headEncoder struct {
+type headerEncoder struct {
 	hpack *hpack.Encoder
 	out   *output
-	memo  fieldMemo
+	cache indexCache
 	// resized: the next field is preceded by the size of the table (RFC 7541, 4.2), which package hpack writes.
-	resized bool
+	sizeUpdatePending bool
 }
 
-func (e *headEncoder) init(o *output) { e.hpack, e.out = hpack.NewEncoder(o), o }
+func (e *headerEncoder) init(o *output) { e.hpack, e.out = hpack.NewEncoder(o), o }
 
-func (e *headEncoder) setTableSize(n uint32) {
+func (e *headerEncoder) setTableSize(n uint32) {
 	e.hpack.SetMaxDynamicTableSize(min(n, encoderTableSize))
-	e.memo.forget()
-	e.resized = true
+	e.cache.invalidate()
+	e.sizeUpdatePending = true
 }
 
 // field writes one field. A field that is in the table, as most are, is one or two bytes that the memo knows; one that stays out
 // of it is written here; the table itself is package hpack's.
-func (e *headEncoder) field(name, value string, neverIndex bool) {
-	b := e.out.pending()
-	if neverIndex && !e.resized {
+func (e *headerEncoder) writeField(name, value string, neverIndex bool) {
+	b := e.out.pendingBuffer()
+	if neverIndex && !e.sizeUpdatePending {
 		b.b = appendLiteral(b.b, name, value)
 		return
 	}
-	m := e.memo.slot(name, value)
-	if e.memo.knows(m, name, value) {
-		b.b = append(b.b, m.code[:m.n]...)
+	m := e.cache.slotFor(name, value)
+	if e.cache.isHit(m, name, value) {
+		b.b = append(b.b, m.encoded[:m.encodedLen]...)
 		return
 	}
 	// What enters the table stays for long, and may be a part of a block that holds a whole head, or several.
@@ -49,63 +49,63 @@ func (e *headEncoder) field(name, value string, neverIndex bool) {
 	at := len(b.b)
 	// Its error is that of output.Write, which has none.
 	_ = e.hpack.WriteField(hpack.HeaderField{Name: name, Value: value, Sensitive: neverIndex})
-	b = e.out.pending()
-	e.memo.learn(m, name, value, b.b[at:])
-	if e.resized {
-		e.resized = false
-		e.memo.forget()
+	b = e.out.pendingBuffer()
+	e.cache.record(m, name, value, b.b[at:])
+	if e.sizeUpdatePending {
+		e.sizeUpdatePending = false
+		e.cache.invalidate()
 	}
 }
 
-func (e *headEncoder) request(h *message.Head) {
+func (e *headerEncoder) writeRequest(h *message.Head) {
 	switch {
 	case h.Upgrade != "": // extended CONNECT (RFC 8441, 4)
-		e.field(":method", "CONNECT", false)
-		e.field(":protocol", h.Upgrade, false)
-		e.target(h)
+		e.writeField(":method", "CONNECT", false)
+		e.writeField(":protocol", h.Upgrade, false)
+		e.writeTarget(h)
 	case h.Method == "CONNECT": // RFC 9113, 8.5: nothing else
-		e.field(":method", h.Method, false)
-		e.field(":authority", h.Authority, false)
+		e.writeField(":method", h.Method, false)
+		e.writeField(":authority", h.Authority, false)
 	default:
-		e.field(":method", h.Method, false)
-		e.target(h)
+		e.writeField(":method", h.Method, false)
+		e.writeTarget(h)
 	}
-	e.fields(&h.Fields, false)
+	e.writeFields(&h.Fields, false)
 }
 
-func (e *headEncoder) target(h *message.Head) {
-	e.field(":scheme", cmp.Or(h.Scheme, "http"), false)
+func (e *headerEncoder) writeTarget(h *message.Head) {
+	e.writeField(":scheme", cmp.Or(h.Scheme, "http"), false)
 	// A path with a query is rarely sent twice; in the table it would only push out what is.
-	e.field(":path", h.Path, strings.IndexByte(h.Path, '?') >= 0)
+	e.writeField(":path", h.Path, strings.IndexByte(h.Path, '?') >= 0)
 	if h.Authority != "" {
-		e.field(":authority", h.Authority, false)
+		e.writeField(":authority", h.Authority, false)
 	}
 }
 
 // response writes a response head; tunnel: it answers CONNECT, so that a 2xx has no content (RFC 9110, 9.3.6), and ztunnel
 // breaks off if it claims a length.
-func (e *headEncoder) response(h *message.Head, tunnel bool) {
-	e.field(":status", statusText(h.Status), false)
-	e.fields(&h.Fields, tunnel && h.Status/100 == 2)
+func (e *headerEncoder) writeResponse(h *message.Head, tunnel bool) {
+	e.writeField(":status", formatStatus(h.Status), false)
+	e.writeFields(&h.Fields, tunnel && h.Status/100 == 2)
 }
 
-func (e *headEncoder) fields(f *header.Fields, noLength bool) {
+func (e *headerEncoder) writeFields(f *header.Fields, noLength bool) {
 	list := f.All()
 	for i := range list {
 		l := &list[i]
-		if l.Framing() || noLength && l.ID == header.ContentLength {
+		if l.IsConnectionSpecific() || noLength && l.ID == header.ContentLength {
 			continue
 		}
 		if strings.HasPrefix(l.Name, ":") {
 			continue // would be read as a pseudo-header
 		}
-		e.field(l.Name, l.Value, neverIndexed(l))
+		e.writeField(l.Name, l.Value, isNeverIndexed(l))
 	}
 }
 
 // neverIndexed tells which fields stay out of the compression state: secrets, since an attacker who can add fields of his own
 // could guess them by the size of the frames (RFC 7541, 7.1.3), and values that are new in every message.
-func neverIndexed(f *header.Field) bool {
+func isNeverIndexed(f *header.Field) bool {
 	switch f.ID {
 	case header.Authorization, header.Cookie:
 		return true
@@ -121,7 +121,7 @@ func neverIndexed(f *header.Field) bool {
 	return false
 }
 
-var statusTexts = func() string {
+var statusDigits = func() string {
 	var b strings.Builder
 	for i := 100; i < 1000; i++ {
 		b.Write([]byte{byte('0' + i/100), byte('0' + i/10%10), byte('0' + i%10)})
@@ -130,12 +130,12 @@ var statusTexts = func() string {
 }()
 
 // statusText is strconv.Itoa for three digits, without an allocation.
-func statusText(status int) string {
+func formatStatus(status int) string {
 	if status < 100 || status > 999 {
 		status = 500
 	}
 	i := (status - 100) * 3
-	return statusTexts[i : i+3]
+	return statusDigits[i : i+3]
 }
 
 // fieldMemo remembers how fields that are in the compression table were written last, so that a head that is like the one before
@@ -143,8 +143,8 @@ func statusText(status int) string {
 //
 // An index counts from the newest entry, so all that is known is void once an entry is added (RFC 7541, 2.3.3). That is rare on a
 // connection in use: what is new in every message does not go into the table (neverIndexed).
-type fieldMemo struct {
-	slots *[memoSlots]memoSlot // nil until the first field
+type indexCache struct {
+	slots *[indexCacheSlots]indexCacheSlot // nil until the first field
 	// generation is the number of times that the table has changed, plus one: an empty slot belongs to none.
 	generation uint32
 }
@@ -152,12 +152,12 @@ type fieldMemo struct {
 // memoSlots is several times the number of fields of a usual request, since where a field goes is a matter of chance, and two that
 // share a slot are both written the long way.
 const (
-	memoBits  = 6
-	memoSlots = 1 << memoBits
+	indexCacheBits  = 6
+	indexCacheSlots = 1 << indexCacheBits
 )
 
 // mix hashes what tells texts in heads apart: their length, last byte, and one in the middle.
-func mix(h uint32, s string) uint32 {
+func mixHash(h uint32, s string) uint32 {
 	h += uint32(len(s)) //nolint:gosec // of a header
 	if s != "" {
 		h = h<<12 ^ uint32(s[len(s)-1])<<6 ^ uint32(s[len(s)/2])
@@ -165,57 +165,57 @@ func mix(h uint32, s string) uint32 {
 	return h * 2654435761 // 2^32 over the golden ratio: Knuth's multiplicative hashing
 }
 
-type memoSlot struct {
+type indexCacheSlot struct {
 	name, value string
 	generation  uint32
-	n           uint8
-	code        [3]byte // an index of the table that we keep has two bytes at most
+	encodedLen  uint8
+	encoded     [3]byte // an index of the table that we keep has two bytes at most
 }
 
 // slot returns where a field is or would be. Which field is there, knows tells.
-func (m *fieldMemo) slot(name, value string) *memoSlot {
+func (m *indexCache) slotFor(name, value string) *indexCacheSlot {
 	if m.slots == nil {
-		m.slots, m.generation = new([memoSlots]memoSlot), m.generation+1
+		m.slots, m.generation = new([indexCacheSlots]indexCacheSlot), m.generation+1
 	}
-	h := mix(mix(0, name), value)
-	return &m.slots[h>>(32-memoBits)]
+	h := mixHash(mixHash(0, name), value)
+	return &m.slots[h>>(32-indexCacheBits)]
 }
 
-func (m *fieldMemo) knows(s *memoSlot, name, value string) bool {
+func (m *indexCache) isHit(s *indexCacheSlot, name, value string) bool {
 	return s.generation == m.generation && s.name == name && s.value == value
 }
 
 // learn takes what a field has become. It keeps the texts.
-func (m *fieldMemo) learn(s *memoSlot, name, value string, code []byte) {
+func (m *indexCache) record(s *indexCacheSlot, name, value string, code []byte) {
 	switch {
 	case len(code) == 0:
 	case code[0]&0x80 != 0: // indexed (RFC 7541, 6.1)
-		if len(code) <= len(s.code) {
+		if len(code) <= len(s.encoded) {
 			s.name, s.value, s.generation = name, value, m.generation
-			s.n = uint8(copy(s.code[:], code)) //nolint:gosec // at most 3
+			s.encodedLen = uint8(copy(s.encoded[:], code)) //nolint:gosec // at most 3
 		}
 	case code[0]&0x40 != 0: // added to the table (6.2.1)
-		m.forget()
+		m.invalidate()
 	}
 }
 
-func (m *fieldMemo) forget() { m.generation++ }
+func (m *indexCache) invalidate() { m.generation++ }
 
 // appendLiteral writes a field that never enters a table (RFC 7541, 6.2.3), its texts as they are: Huffman's code would save a
 // dozen bytes and cost both sides more than it takes to encrypt and copy them.
 func appendLiteral(b []byte, name, value string) []byte {
-	if i := staticName(name); i > 0 {
-		b = appendInt(b, 0x10, 4, i)
+	if i := staticNameIndex(name); i > 0 {
+		b = appendHPACKInt(b, 0x10, 4, i)
 	} else {
 		b = append(b, 0x10)
-		b = append(appendInt(b, 0, 7, uint(len(name))), name...)
+		b = append(appendHPACKInt(b, 0, 7, uint(len(name))), name...)
 	}
-	return append(appendInt(b, 0, 7, uint(len(value))), value...)
+	return append(appendHPACKInt(b, 0, 7, uint(len(value))), value...)
 }
 
 // staticName returns the index in the static table (RFC 7541, appendix A) of those names whose fields are never indexed; 0: it
 // has none.
-func staticName(name string) uint {
+func staticNameIndex(name string) uint {
 	switch name {
 	case ":path":
 		return 4
@@ -238,7 +238,7 @@ func staticName(name string) uint {
 }
 
 // appendInt writes an integer with a prefix of so many bits (RFC 7541, 5.1); first holds the bits before it.
-func appendInt(b []byte, first byte, bits, n uint) []byte {
+func appendHPACKInt(b []byte, first byte, bits, n uint) []byte {
 	limit := uint(1)<<bits - 1
 	if n < limit {
 		return append(b, first|byte(n))

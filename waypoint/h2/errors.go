@@ -22,11 +22,11 @@ var (
 )
 
 // ErrNotHTTP2 means that what the peer said first is no frame that HTTP/2 begins with. It mostly speaks another protocol, as HTTP/1.1.
-var ErrNotHTTP2 = connError(message.ProtocolError, "the first frame is not SETTINGS")
+var ErrNotHTTP2 = newConnError(message.ProtocolError, "the first frame is not SETTINGS")
 
 // errEndedFirst: the connection has ended since it gave the stream, of which nothing was sent. Whoever asks for ErrGoAway, to try another
 // connection, need not ask for this.
-var errEndedFirst = fmt.Errorf("%w: %w", ErrGoAway, ErrClosed)
+var errClosedBeforeSend = fmt.Errorf("%w: %w", ErrGoAway, ErrClosed)
 
 // ConnError is why a connection ended before its time.
 type ConnError struct {
@@ -39,14 +39,14 @@ type ConnError struct {
 }
 
 func (e *ConnError) Error() string {
-	who := "closed"
+	action := "closed"
 	if e.Remote {
-		who = "closed by the peer"
+		action = "closed by the peer"
 	}
-	return fmt.Sprintf("h2: connection %s (%s): %s", who, codeName(e.Code), e.Reason)
+	return fmt.Sprintf("h2: connection %s (%s): %s", action, codeName(e.Code), e.Reason)
 }
 
-func connError(code message.ResetCode, reason string) *ConnError {
+func newConnError(code message.ResetCode, reason string) *ConnError {
 	return &ConnError{Code: code, Reason: reason}
 }
 

@@ -15,8 +15,8 @@ func (f *fixture) handle(s *Stream) {
 	parks := h.Method == "CONNECT" || h.Upgrade != "" || h.Path == "/echo" || h.Path == "/wait" || h.Path == "/never-read"
 	s.recv.mu.Unlock()
 	if parks {
-		f.parked.Add(1)
-		defer f.parked.Add(-1)
+		f.waitingHandlers.Add(1)
+		defer f.waitingHandlers.Add(-1)
 	}
 	fixtureHandler(s)
 }
@@ -25,10 +25,10 @@ func (f *fixture) handle(s *Stream) {
 func fixtureHandler(s *Stream) {
 	var h message.Head
 	_, err := s.ReadHead(&h)
-	answer := ok()
+	response := okResponse()
 	if m := message.AsMalformed(err); m != nil {
-		answer.Status = m.Status
-		_ = s.WriteHead(answer, true)
+		response.Status = m.Status
+		_ = s.WriteHead(response, true)
 		return
 	}
 	if err != nil {
@@ -36,20 +36,20 @@ func fixtureHandler(s *Stream) {
 	}
 	switch {
 	case h.Method == "CONNECT":
-		echo2(s, answer)
+		echoWithResponse(s, response)
 	case h.Upgrade != "":
-		answer.Status = 101
-		answer.Fields.Append("x-saw", h.Method+" "+h.Upgrade)
-		echo2(s, answer)
+		response.Status = 101
+		response.Fields.Append("x-saw", h.Method+" "+h.Upgrade)
+		echoWithResponse(s, response)
 	case h.Path == "/echo":
-		echo2(s, answer)
+		echoWithResponse(s, response)
 	case h.Path == "/wait":
 		_, _ = io.Copy(io.Discard, s)
-		<-s.c.Done()
+		<-s.conn.Done()
 	case h.Path == "/never-read":
-		<-s.c.Done()
+		<-s.conn.Done()
 	case h.Path == "/early": // an answer before the request is whole
-		_ = s.WriteHead(answer, true)
+		_ = s.WriteHead(response, true)
 	case h.Path == "/panic":
 		panic("as asked")
 	case strings.HasPrefix(h.Path, "/saw"):
@@ -57,15 +57,15 @@ func fixtureHandler(s *Stream) {
 		for _, e := range h.Fields.All() {
 			list = append(list, e.Name+"="+e.Value)
 		}
-		answer.Fields.Append("x-saw", strings.Join(list, " "))
-		_ = s.WriteHead(answer, true)
+		response.Fields.Append("x-saw", strings.Join(list, " "))
+		_ = s.WriteHead(response, true)
 	default:
-		_ = s.WriteHead(answer, true)
+		_ = s.WriteHead(response, true)
 	}
 }
 
-func echo2(s *Stream, answer *message.Head) {
-	_ = s.WriteHead(answer, false)
+func echoWithResponse(s *Stream, response *message.Head) {
+	_ = s.WriteHead(response, false)
 	_, _ = io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{s})
 	_ = s.CloseWrite(s.Trailer())
 }

@@ -17,14 +17,14 @@ import (
 
 // What comes out of a fixture: the frames that our side sends, and what its user has seen.
 
-var marker = [8]byte{'m', 'a', 'r', 'k'}
+var markerPing = [8]byte{'m', 'a', 'r', 'k'}
 
 // sync returns the frames that our side sent up to now; it gives streams a moment to do what they will.
-func (f *fixture) sync() []string {
+func (f *fixture) syncFrames() []string {
 	var lines []string
 	for round := range 2 {
-		marker[7] = byte(round)
-		if err := f.fr.WritePing(false, marker); err != nil {
+		markerPing[7] = byte(round)
+		if err := f.framer.WritePing(false, markerPing); err != nil {
 			_ = err // our side may have closed; what it sent is still read
 		}
 		timeout := time.After(30 * time.Second)
@@ -34,12 +34,12 @@ func (f *fixture) sync() []string {
 			case line, ok := <-f.frames:
 				if !ok {
 					// Nothing can wait for the peer now.
-					for end := time.Now().Add(30 * time.Second); f.reading.Load() > 0 && time.Now().Before(end); {
+					for end := time.Now().Add(30 * time.Second); f.pendingResponses.Load() > 0 && time.Now().Before(end); {
 						time.Sleep(time.Millisecond)
 					}
 					return append(lines, "< closed")
 				}
-				if line == fmt.Sprintf("< PING ack %x", marker) {
+				if line == fmt.Sprintf("< PING ack %x", markerPing) {
 					break reading
 				}
 				lines = append(lines, line)
@@ -48,7 +48,7 @@ func (f *fixture) sync() []string {
 			}
 		}
 		if round == 0 {
-			f.settle()
+			f.waitUntilQuiet()
 		}
 	}
 	return lines
@@ -57,16 +57,16 @@ func (f *fixture) sync() []string {
 // settle waits until handlers and readers have said what they have to say. A handler counts as finished just before its stream is
 // reset, and one that waits for the peer never finishes; so what tells is that nothing in this process has anything to do, for a
 // few readings in a row, and for more of them where somebody waits: time by itself passes on a busy machine without anyone's turn.
-func (f *fixture) settle() {
+func (f *fixture) waitUntilQuiet() {
 	end := time.Now().Add(5 * time.Second)
 	for quiet := 0; time.Now().Before(end); time.Sleep(time.Millisecond) {
-		if quiet++; !nothingRuns() {
+		if quiet++; !isProcessIdle() {
 			quiet = 0
 		}
-		waiting := f.parked.Load() + f.reading.Load()
-		f.c.mu.Lock()
-		running := int64(f.c.handlers) - f.parked.Load()
-		f.c.mu.Unlock()
+		waiting := f.waitingHandlers.Load() + f.pendingResponses.Load()
+		f.conn.mu.Lock()
+		running := int64(f.conn.runningHandlers) - f.waitingHandlers.Load()
+		f.conn.mu.Unlock()
 		if running <= 0 && (quiet > 30 || quiet > 1 && waiting == 0) {
 			return
 		}
@@ -74,7 +74,7 @@ func (f *fixture) settle() {
 }
 
 // nothingRuns reports whether the caller is the only goroutine that does not wait.
-func nothingRuns() bool {
+func isProcessIdle() bool {
 	counts := []metrics.Sample{
 		{Name: "/sched/goroutines/running:goroutines"},
 		{Name: "/sched/goroutines/runnable:goroutines"},
@@ -86,20 +86,20 @@ func nothingRuns() bool {
 
 func (f *fixture) outcome() string {
 	var out []string
-	for _, line := range inOrder(f.sync()) {
+	for _, line := range sortByStream(f.syncFrames()) {
 		// DATA of one stream is joined, what repeats is counted.
-		if n := len(out) - 1; n >= 0 && repeats(&out[n], line) {
+		if n := len(out) - 1; n >= 0 && mergeRepeatedPing(&out[n], line) {
 			continue
 		}
-		if n := len(out) - 1; n >= 0 && strings.HasPrefix(line, "< DATA") && sameStart(out[n], line) {
+		if n := len(out) - 1; n >= 0 && strings.HasPrefix(line, "< DATA") && sameTypeAndStream(out[n], line) {
 			out[n] += strings.SplitN(line, " ", 4)[3]
 			continue
 		}
 		out = append(out, line)
 	}
 	f.mu.Lock()
-	out = append(out, inOrder(f.seen)...)
-	f.seen = nil
+	out = append(out, sortByStream(f.results)...)
+	f.results = nil
 	f.mu.Unlock()
 	if len(out) == 0 {
 		return ""
@@ -108,7 +108,7 @@ func (f *fixture) outcome() string {
 }
 
 // inOrder sorts lines by stream, since streams run side by side; what belongs to no stream comes last.
-func inOrder(lines []string) []string {
+func sortByStream(lines []string) []string {
 	stream := func(line string) int {
 		for _, w := range strings.Fields(line)[1:] {
 			if n, err := strconv.Atoi(strings.TrimSuffix(w, ":")); err == nil && n > 0 {
@@ -124,7 +124,7 @@ func inOrder(lines []string) []string {
 	return lines
 }
 
-func repeats(last *string, line string) bool {
+func mergeRepeatedPing(last *string, line string) bool {
 	text, times, found := strings.Cut(*last, "  times ")
 	if text != line || !strings.HasPrefix(line, "< PING") {
 		return false
@@ -137,16 +137,16 @@ func repeats(last *string, line string) bool {
 	return true
 }
 
-func sameStart(a, b string) bool {
+func sameTypeAndStream(a, b string) bool {
 	x, y := strings.SplitN(a, " ", 4), strings.SplitN(b, " ", 4)
 	return len(x) == 4 && len(y) == 4 && x[1] == y[1] && x[2] == y[2]
 }
 
 // collect renders what our side sends.
-func (f *fixture) collect() {
+func (f *fixture) collectFrames() {
 	defer close(f.frames)
 	for {
-		frame, err := f.fr.ReadFrame()
+		frame, err := f.framer.ReadFrame()
 		if err != nil {
 			if !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) && !errors.Is(err, syscall.ECONNRESET) {
 				f.frames <- "< unreadable: " + err.Error()
@@ -183,7 +183,7 @@ func (f *fixture) collect() {
 				f.frames <- fmt.Sprintf("< PING ack %x", fr.Data)
 			} else {
 				f.frames <- "< PING"
-				_ = f.fr.WritePing(true, fr.Data)
+				_ = f.framer.WritePing(true, fr.Data)
 			}
 		case *http2.GoAwayFrame:
 			f.frames <- fmt.Sprintf("< GOAWAY last=%d %s %s", fr.LastStreamID, fr.ErrCode, fr.DebugData())

@@ -41,7 +41,7 @@ func TestFixtures(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := playFile(t, file, string(text))
+		got := runFixtureFile(t, file, string(text))
 		if got == string(text) {
 			continue
 		}
@@ -70,7 +70,7 @@ func firstDifference(want, got string) string {
 }
 
 // playFile returns the file with the lines that came out.
-func playFile(t *testing.T, file, text string) string {
+func runFixtureFile(t *testing.T, file, text string) string {
 	var out strings.Builder
 	role := "server"
 	var f *fixture
@@ -91,7 +91,7 @@ func playFile(t *testing.T, file, text string) string {
 			if f == nil {
 				f = newFixture(t, file, role, "")
 			}
-			f.do(line)
+			f.runLine(line)
 			pending = true
 			out.WriteString(line + "\n")
 			continue
@@ -117,21 +117,21 @@ func playFile(t *testing.T, file, text string) string {
 }
 
 type fixture struct {
-	t      *testing.T
-	where  string
-	nc     net.Conn
-	c      *Conn
-	fr     *http2.Framer
-	block  bytes.Buffer
-	enc    *hpack.Encoder
-	frames chan string // what our side sends; closed at its end
-	role   string
+	t        *testing.T
+	file     string
+	peerConn net.Conn
+	conn     *Conn
+	framer   *http2.Framer
+	block    bytes.Buffer
+	enc      *hpack.Encoder
+	frames   chan string // what our side sends; closed at its end
+	role     string
 
-	parked  atomic.Int64 // handlers that may wait for what the peer sends next
-	reading atomic.Int64 // responses that have not come to an end
+	waitingHandlers  atomic.Int64 // handlers that may wait for what the peer sends next
+	pendingResponses atomic.Int64 // responses that have not come to an end
 
-	mu   sync.Mutex
-	seen []string
+	mu      sync.Mutex
+	results []string
 }
 
 func newFixture(t *testing.T, file, role, options string) *fixture {
@@ -148,11 +148,11 @@ func newFixture(t *testing.T, file, role, options string) *fixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	f := &fixture{t: t, where: file, nc: theirs, role: role, frames: make(chan string, 10000)}
+	f := &fixture{t: t, file: file, peerConn: theirs, role: role, frames: make(chan string, 10000)}
 	f.enc = hpack.NewEncoder(&f.block)
-	f.fr = http2.NewFramer(theirs, bufio.NewReader(theirs))
-	f.fr.AllowIllegalWrites = true
-	f.fr.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
+	f.framer = http2.NewFramer(theirs, bufio.NewReader(theirs))
+	f.framer.AllowIllegalWrites = true
+	f.framer.ReadMetaHeaders = hpack.NewDecoder(4096, nil)
 	o := Options{MaxConcurrentStreams: 3, MaxHeaderListSize: 1000, InitialWindow: 100, Logger: slog.New(slog.DiscardHandler)}
 	raw := false
 	for _, opt := range strings.Fields(options) {
@@ -176,39 +176,39 @@ func newFixture(t *testing.T, file, role, options string) *fixture {
 		}
 	}
 	if role == "server" {
-		f.c = NewServer(ours, o, f.handle)
+		f.conn = NewServer(ours, o, f.handle)
 	} else {
-		f.c = NewClient(ours, o)
+		f.conn = NewClient(ours, o)
 		first := make([]byte, len(http2.ClientPreface))
-		go func() { _ = f.c.Serve() }()
+		go func() { _ = f.conn.Serve() }()
 		if _, err := io.ReadFull(theirs, first); err != nil || string(first) != http2.ClientPreface {
 			t.Fatal("preface", err)
 		}
 	}
 	if role == "server" {
-		go func() { _ = f.c.Serve() }()
+		go func() { _ = f.conn.Serve() }()
 	}
-	go f.collect()
+	go f.collectFrames()
 	if !raw {
 		if role == "server" {
 			_, _ = io.WriteString(theirs, http2.ClientPreface)
 		}
-		_ = f.fr.WriteSettings()
-		_ = f.fr.WriteSettingsAck()
-		f.sync() // and away with the greeting
+		_ = f.framer.WriteSettings()
+		_ = f.framer.WriteSettingsAck()
+		f.syncFrames() // and away with the greeting
 	}
 	return f
 }
 
 func (f *fixture) close() {
-	_ = f.nc.Close()
-	f.c.Close(nil)
+	_ = f.peerConn.Close()
+	f.conn.Close(nil)
 }
 
-func (f *fixture) do(line string) {
-	words := fields(line)
+func (f *fixture) runLine(line string) {
+	words := splitQuoted(line)
 	if words[0] == "!" {
-		f.request(words[1:])
+		f.runClientAction(words[1:])
 		return
 	}
 	typ, id := words[1], uint32(0)
@@ -235,11 +235,11 @@ func (f *fixture) do(line string) {
 		}
 	}
 	for range repeat {
-		f.send(typ, id, end, more, pad, rest)
+		f.sendFrame(typ, id, end, more, pad, rest)
 	}
 }
 
-func (f *fixture) send(typ string, id uint32, end, more bool, pad int, rest []string) {
+func (f *fixture) sendFrame(typ string, id uint32, end, more bool, pad int, rest []string) {
 	arg := strings.Join(rest, " ")
 	n, _ := strconv.ParseInt(arg, 10, 64)
 	switch typ {
@@ -261,10 +261,10 @@ func (f *fixture) send(typ string, id uint32, end, more bool, pad int, rest []st
 			_ = f.enc.WriteField(hpack.HeaderField{Name: name, Value: value})
 		}
 		if typ == "CONTINUATION" {
-			_ = f.fr.WriteContinuation(id, !more, f.block.Bytes())
+			_ = f.framer.WriteContinuation(id, !more, f.block.Bytes())
 			return
 		}
-		_ = f.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.block.Bytes(), EndStream: end, EndHeaders: !more,
+		_ = f.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: f.block.Bytes(), EndStream: end, EndHeaders: !more,
 			PadLength: uint8(max(pad, 0)), Priority: priority})
 	case "DATA":
 		data := []byte(arg)
@@ -273,16 +273,16 @@ func (f *fixture) send(typ string, id uint32, end, more bool, pad int, rest []st
 			data = bytes.Repeat([]byte("x"), int(n))
 		}
 		if pad >= 0 {
-			_ = f.fr.WriteDataPadded(id, end, data, make([]byte, pad))
+			_ = f.framer.WriteDataPadded(id, end, data, make([]byte, pad))
 		} else {
-			_ = f.fr.WriteData(id, end, data)
+			_ = f.framer.WriteData(id, end, data)
 		}
 	case "RST_STREAM":
-		_ = f.fr.WriteRSTStream(id, http2.ErrCode(n))
+		_ = f.framer.WriteRSTStream(id, http2.ErrCode(n))
 	case "PRIORITY":
-		_ = f.fr.WritePriority(id, http2.PriorityParam{StreamDep: uint32(n)})
+		_ = f.framer.WritePriority(id, http2.PriorityParam{StreamDep: uint32(n)})
 	case "PING":
-		_ = f.fr.WritePing(false, [8]byte{1})
+		_ = f.framer.WritePing(false, [8]byte{1})
 	case "SETTINGS":
 		var list []http2.Setting
 		for _, kv := range rest {
@@ -291,11 +291,11 @@ func (f *fixture) send(typ string, id uint32, end, more bool, pad int, rest []st
 			value, _ := strconv.ParseUint(v, 10, 32)
 			list = append(list, http2.Setting{ID: http2.SettingID(key), Val: uint32(value)})
 		}
-		_ = f.fr.WriteSettings(list...)
+		_ = f.framer.WriteSettings(list...)
 	case "WINDOW_UPDATE":
-		_ = f.fr.WriteWindowUpdate(id, uint32(n))
+		_ = f.framer.WriteWindowUpdate(id, uint32(n))
 	case "GOAWAY":
-		_ = f.fr.WriteGoAway(id, http2.ErrCode(n), nil)
+		_ = f.framer.WriteGoAway(id, http2.ErrCode(n), nil)
 	case "RAW": // type flags length payload(hex): may lie about its length
 		typ, _ := strconv.Atoi(rest[0])
 		flags, _ := strconv.Atoi(rest[1])
@@ -305,16 +305,16 @@ func (f *fixture) send(typ string, id uint32, end, more bool, pad int, rest []st
 			payload, _ = hex.DecodeString(rest[3])
 		}
 		b := appendFrameHeader(nil, length, frameType(typ), uint8(flags), id)
-		_, _ = f.nc.Write(append(b, payload...))
+		_, _ = f.peerConn.Write(append(b, payload...))
 	case "TEXT":
-		_, _ = io.WriteString(f.nc, strings.ReplaceAll(arg, `\r\n`, "\r\n"))
+		_, _ = io.WriteString(f.peerConn, strings.ReplaceAll(arg, `\r\n`, "\r\n"))
 	default:
 		f.t.Fatal("unknown line: ", typ)
 	}
 }
 
 // fields splits at spaces outside of quotes.
-func fields(line string) []string {
+func splitQuoted(line string) []string {
 	var out []string
 	quoted := false
 	for _, w := range strings.FieldsFunc(line, func(r rune) bool {
@@ -330,9 +330,9 @@ func fields(line string) []string {
 }
 
 // request is what our client does: METHOD path-or-authority, or a thing to do with the connection.
-func (f *fixture) request(words []string) {
+func (f *fixture) runClientAction(words []string) {
 	if words[0] == "shutdown" {
-		f.c.Shutdown(0)
+		f.conn.Shutdown(0)
 		return
 	}
 	h := &message.Head{Method: words[0], Scheme: "http", Authority: "a", Path: words[1]}
@@ -350,27 +350,27 @@ func (f *fixture) request(words []string) {
 			h.Fields.Append(k, v)
 		}
 	}
-	s, err := f.c.Open()
+	s, err := f.conn.Open()
 	if err == nil {
 		err = s.WriteHead(h, end)
 	}
 	if err != nil {
-		f.saw("= " + err.Error())
+		f.recordResult("= " + err.Error())
 		return
 	}
-	f.reading.Add(1)
+	f.pendingResponses.Add(1)
 	go f.readResponse(s)
 }
 
 func (f *fixture) readResponse(s *Stream) {
 	start := fmt.Sprintf("= %d:", s.id)
 	line := start
-	defer func() { f.saw(line); f.reading.Add(-1) }()
+	defer func() { f.recordResult(line); f.pendingResponses.Add(-1) }()
 	for {
 		var h message.Head
 		end, err := s.ReadHead(&h)
 		if err != nil {
-			line = start + explain(err)
+			line = start + describeError(err)
 			return
 		}
 		line += fmt.Sprintf(" %d", h.Status)
@@ -381,13 +381,13 @@ func (f *fixture) readResponse(s *Stream) {
 			line += " end"
 			return
 		}
-		if !h.Informational() {
+		if !h.IsInformational() {
 			break
 		}
 	}
 	body, err := io.ReadAll(s)
 	if err != nil {
-		line = start + explain(err) // how much came before is a matter of time
+		line = start + describeError(err) // how much came before is a matter of time
 		return
 	}
 	line += fmt.Sprintf(" %q", body)
@@ -401,16 +401,16 @@ func (f *fixture) readResponse(s *Stream) {
 	}
 }
 
-func explain(err error) string {
+func describeError(err error) string {
 	var e *message.ResetError
-	if errors.As(err, &e) && e.Refused() {
+	if errors.As(err, &e) && e.IsRefusedStream() {
 		return " refused, may be sent again"
 	}
 	return " " + err.Error()
 }
 
-func (f *fixture) saw(line string) {
+func (f *fixture) recordResult(line string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.seen = append(f.seen, line)
+	f.results = append(f.results, line)
 }

@@ -47,7 +47,7 @@ const (
 )
 
 const (
-	preface        = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	clientPreface  = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 	frameHeaderLen = 9
 
 	// Values in force until SETTINGS say otherwise (RFC 9113, 6.5.2 and 6.9.2).

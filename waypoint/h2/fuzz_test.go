@@ -16,34 +16,36 @@ import (
 
 // canned is a transport that delivers given bytes in pieces of a given size, then ends. With bulk, every third attempt to read
 // without waiting finds nothing.
-type canned struct {
+type cannedTransport struct {
 	*bytes.Reader
-	piece int
-	bulk  bool
-	turn  int
+	readSize     int
+	bulk         bool
+	readAttempts int
 }
 
-func (c *canned) Bulk() bool { return c.bulk }
+func (c *cannedTransport) SupportsBulk() bool { return c.bulk }
 
-func (c *canned) ReadReady(p []byte) (int, error) {
-	if c.turn++; c.turn%3 == 0 {
+func (c *cannedTransport) ReadReady(p []byte) (int, error) {
+	if c.readAttempts++; c.readAttempts%3 == 0 {
 		return 0, ErrNotReady
 	}
 	return c.Read(p)
 }
 
-func (c *canned) WriteBuffers(bufs [][]byte) (n int64, _ error) {
+func (c *cannedTransport) WriteBuffers(bufs [][]byte) (n int64, _ error) {
 	for _, p := range bufs {
 		n += int64(len(p))
 	}
 	return n, nil
 }
 
-func (c *canned) Read(p []byte) (int, error) { return c.Reader.Read(p[:min(len(p), c.piece)]) }
+func (c *cannedTransport) Read(p []byte) (int, error) {
+	return c.Reader.Read(p[:min(len(p), c.readSize)])
+}
 
-func (c *canned) Write(p []byte) (int, error) { return len(p), nil }
+func (c *cannedTransport) Write(p []byte) (int, error) { return len(p), nil }
 
-func (c *canned) Close() error { return nil }
+func (c *cannedTransport) Close() error { return nil }
 
 // FuzzServer gives a server arbitrary bytes after a good beginning. It must end, leave nothing behind, and do the same
 // whatever pieces the bytes come in.
@@ -74,11 +76,11 @@ func FuzzServer(f *testing.F) {
 	_ = fr.WriteData(5, true, make([]byte, 10000))
 	f.Add(long.Bytes(), uint16(16000))
 	settings := string(appendSettings(nil))
-	f.Fuzz(func(t *testing.T, data []byte, piece uint16) {
+	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
 		budget := NewBudget(1 << 20)
 		stats := [3]Stats{}
-		for i, size := range []int{int(piece)%4096 + 1, 1 << 20, int(piece) + 1} {
-			in := &canned{Reader: bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)), piece: size, bulk: i == 2}
+		for i, size := range []int{int(readSize)%4096 + 1, 1 << 20, int(readSize) + 1} {
+			in := &cannedTransport{Reader: bytes.NewReader(append([]byte(http2.ClientPreface+settings), data...)), readSize: size, bulk: i == 2}
 			c := NewServer(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)}, fixtureHandler)
 			done := make(chan struct{})
 			go func() { _ = c.Serve(); close(done) }()
@@ -94,7 +96,7 @@ func FuzzServer(f *testing.F) {
 			// A handler no longer counts when what it left unread is given back: see Conn.serve.
 			for end := time.Now().Add(5 * time.Second); ; time.Sleep(time.Millisecond) {
 				c.mu.Lock()
-				n := c.handlers
+				n := c.runningHandlers
 				c.mu.Unlock()
 				if n == 0 && budget.Grown() == 0 && budget.Queued() == 0 && budget.Held() == 0 {
 					break
@@ -123,13 +125,13 @@ func FuzzClient(f *testing.F) {
 	_ = fr.WriteGoAway(3, 0, nil)
 	f.Add(seed.Bytes(), uint16(9))
 	settings := string(appendSettings(nil))
-	f.Fuzz(func(t *testing.T, data []byte, piece uint16) {
-		in := &canned{Reader: bytes.NewReader(append([]byte(settings), data...)), piece: int(piece)%4096 + 1, bulk: piece%2 == 0}
+	f.Fuzz(func(t *testing.T, data []byte, readSize uint16) {
+		in := &cannedTransport{Reader: bytes.NewReader(append([]byte(settings), data...)), readSize: int(readSize)%4096 + 1, bulk: readSize%2 == 0}
 		budget := NewBudget(1 << 20)
 		c := NewClient(in, Options{Budget: budget, Logger: slog.New(slog.DiscardHandler)})
 		var all sync.WaitGroup
-		for _, h := range []*message.Head{get("/"), {Method: "HEAD", Path: "/"}, connectHead()} {
-			s := open(t, c, h, h.Method != "CONNECT")
+		for _, h := range []*message.Head{getRequest("/"), {Method: "HEAD", Path: "/"}, connectHead()} {
+			s := openStream(t, c, h, h.Method != "CONNECT")
 			all.Go(func() {
 				for {
 					var in message.Head
@@ -137,7 +139,7 @@ func FuzzClient(f *testing.F) {
 					if err != nil {
 						break
 					}
-					if end || !in.Informational() {
+					if end || !in.IsInformational() {
 						_, _ = io.Copy(io.Discard, struct{ io.Reader }{s})
 						break
 					}
@@ -178,4 +180,4 @@ func FuzzFrameHeader(f *testing.F) {
 	})
 }
 
-var _ io.ReadWriteCloser = (*canned)(nil)
+var _ io.ReadWriteCloser = (*cannedTransport)(nil)

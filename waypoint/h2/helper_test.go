@@ -26,7 +26,7 @@ func clientTLS() *tls.Config {
 }
 
 // listen runs serve for each TLS connection that is accepted on loopback, and returns the address.
-func listen(t testing.TB, serve func(net.Conn)) string {
+func listenTLS(t testing.TB, serve func(net.Conn)) string {
 	t.Helper()
 	l, err := tls.Listen("tcp", "127.0.0.1:0", serverTLS())
 	if err != nil {
@@ -46,10 +46,12 @@ func listen(t testing.TB, serve func(net.Conn)) string {
 }
 
 // serveOurs runs our server and returns its address.
-func serveOurs(t testing.TB, handler func(*Stream)) string { return listenWith(t, Options{}, handler) }
+func startServer(t testing.TB, handler func(*Stream)) string {
+	return startServerWithOptions(t, Options{}, handler)
+}
 
-func listenWith(t testing.TB, o Options, handler func(*Stream)) string {
-	return listen(t, func(nc net.Conn) {
+func startServerWithOptions(t testing.TB, o Options, handler func(*Stream)) string {
+	return listenTLS(t, func(nc net.Conn) {
 		c := NewServer(nc, o, handler)
 		t.Cleanup(func() { c.Close(nil) })
 		_ = c.Serve()
@@ -57,7 +59,7 @@ func listenWith(t testing.TB, o Options, handler func(*Stream)) string {
 }
 
 // dialOurs runs our client against a server.
-func dialOurs(t testing.TB, addr string, o Options) *Conn {
+func dialClient(t testing.TB, addr string, o Options) *Conn {
 	t.Helper()
 	nc, err := tls.Dial("tcp", addr, clientTLS())
 	if err != nil {
@@ -69,7 +71,7 @@ func dialOurs(t testing.TB, addr string, o Options) *Conn {
 	return c
 }
 
-func open(t testing.TB, c *Conn, h *message.Head, end bool) *Stream {
+func openStream(t testing.TB, c *Conn, h *message.Head, end bool) *Stream {
 	t.Helper()
 	s, err := c.Open()
 	if err != nil {
@@ -91,19 +93,19 @@ func readHead(t testing.TB, s *Stream) (*message.Head, bool) {
 	return &h, end
 }
 
-func get(path string) *message.Head {
+func getRequest(path string) *message.Head {
 	return &message.Head{Method: "GET", Scheme: "https", Authority: "waypoint", Path: path}
 }
 
-func ok() *message.Head { return &message.Head{Status: 200} }
+func okResponse() *message.Head { return &message.Head{Status: 200} }
 
 // echo answers 200 and sends back what comes, trailers included.
-func echo(s *Stream) {
+func echoHandler(s *Stream) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
-	if err := s.WriteHead(ok(), false); err != nil {
+	if err := s.WriteHead(okResponse(), false); err != nil {
 		return
 	}
 	buf := make([]byte, 16<<10)

@@ -24,15 +24,15 @@ import (
 
 // The peers in this file are golang.org/x/net/http2 and ourselves, over TLS on loopback.
 
-func goClient(t testing.TB) *http.Client {
+func newGoClient(t testing.TB) *http.Client {
 	tr := &http2.Transport{TLSClientConfig: clientTLS()}
 	t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 60 * time.Second}
 }
 
 // serveGo runs x/net's server and returns its address.
-func serveGo(t testing.TB, h http.HandlerFunc) string {
-	addr := listen(t, func(nc net.Conn) {
+func startGoServer(t testing.TB, h http.HandlerFunc) string {
+	addr := listenTLS(t, func(nc net.Conn) {
 		if err := nc.(*tls.Conn).Handshake(); err != nil {
 			t.Error(err)
 			return
@@ -43,21 +43,21 @@ func serveGo(t testing.TB, h http.HandlerFunc) string {
 }
 
 // pattern is a reader of n bytes that are different everywhere.
-type pattern struct{ n, at int }
+type patternReader struct{ n, offset int }
 
-func (p *pattern) Read(b []byte) (int, error) {
-	k := min(len(b), p.n-p.at)
+func (p *patternReader) Read(b []byte) (int, error) {
+	k := min(len(b), p.n-p.offset)
 	for i := range b[:k] {
-		b[i] = byte((p.at + i) * 31 >> 3)
+		b[i] = byte((p.offset + i) * 31 >> 3)
 	}
-	p.at += k
-	if p.at == p.n {
+	p.offset += k
+	if p.offset == p.n {
 		return k, io.EOF
 	}
 	return k, nil
 }
 
-func sum(t testing.TB, r io.Reader) (int64, uint32) {
+func readChecksum(t testing.TB, r io.Reader) (int64, uint32) {
 	t.Helper()
 	h := crc32.NewIEEE()
 	n, err := io.CopyBuffer(h, struct{ io.Reader }{r}, make([]byte, 64<<10))
@@ -68,36 +68,36 @@ func sum(t testing.TB, r io.Reader) (int64, uint32) {
 }
 
 // bulk is a body that takes many windows: 100 MB, with -short 16.
-func bulk() int {
+func largeBodySize() int {
 	if testing.Short() {
 		return 16 << 20
 	}
 	return 100 << 20
 }
 
-func TestGoClientSendsAndTakesBulk(t *testing.T) {
-	addr := serveOurs(t, echo)
-	resp, err := goClient(t).Post("https://"+addr+"/", "x/y", &pattern{n: bulk()})
+func TestLargeBodyWithGoClient(t *testing.T) {
+	addr := startServer(t, echoHandler)
+	resp, err := newGoClient(t).Post("https://"+addr+"/", "x/y", &patternReader{n: largeBodySize()})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = resp.Body.Close() }()
-	n, got := sum(t, resp.Body)
-	_, want := sum(t, &pattern{n: bulk()})
-	if n != int64(bulk()) || got != want {
+	n, got := readChecksum(t, resp.Body)
+	_, want := readChecksum(t, &patternReader{n: largeBodySize()})
+	if n != int64(largeBodySize()) || got != want {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
 	}
 }
 
-func TestGoServerTakesAndSendsBulk(t *testing.T) {
-	addr := serveGo(t, func(w http.ResponseWriter, r *http.Request) {
+func TestLargeBodyWithGoServer(t *testing.T) {
+	addr := startGoServer(t, func(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusOK)
 		_, _ = io.Copy(w, r.Body)
 	})
-	c := dialOurs(t, addr, Options{})
-	s := open(t, c, &message.Head{Method: "POST", Scheme: "https", Authority: "a", Path: "/"}, false)
+	c := dialClient(t, addr, Options{})
+	s := openStream(t, c, &message.Head{Method: "POST", Scheme: "https", Authority: "a", Path: "/"}, false)
 	go func() {
-		if _, err := io.CopyBuffer(struct{ io.Writer }{s}, &pattern{n: bulk()}, make([]byte, 64<<10)); err != nil {
+		if _, err := io.CopyBuffer(struct{ io.Writer }{s}, &patternReader{n: largeBodySize()}, make([]byte, 64<<10)); err != nil {
 			t.Error(err)
 		}
 		if err := s.CloseWrite(nil); err != nil {
@@ -105,9 +105,9 @@ func TestGoServerTakesAndSendsBulk(t *testing.T) {
 		}
 	}()
 	readHead(t, s)
-	n, got := sum(t, s)
-	_, want := sum(t, &pattern{n: bulk()})
-	if n != int64(bulk()) || got != want {
+	n, got := readChecksum(t, s)
+	_, want := readChecksum(t, &patternReader{n: largeBodySize()})
+	if n != int64(largeBodySize()) || got != want {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
 	}
 	if size := s.recv.window.size; size > 4<<20 {
@@ -116,8 +116,8 @@ func TestGoServerTakesAndSendsBulk(t *testing.T) {
 	testutil.WaitFor(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
-func TestGoClientSees(t *testing.T) {
-	addr := serveOurs(t, func(s *Stream) {
+func TestHeadersAndTrailersWithGoClient(t *testing.T) {
+	addr := startServer(t, func(s *Stream) {
 		var h message.Head
 		end, err := s.ReadHead(&h)
 		if err != nil {
@@ -148,7 +148,7 @@ func TestGoClientSees(t *testing.T) {
 	req, _ := http.NewRequest("GET", "https://"+addr+"/p?q=1", nil)
 	req.Host = "svc.example:80"
 	req.Header.Add("Cookie", "a=1; b=2")
-	resp, err := goClient(t).Do(req)
+	resp, err := newGoClient(t).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,8 +165,8 @@ func TestGoClientSees(t *testing.T) {
 	}
 }
 
-func TestGoServerSees(t *testing.T) {
-	addr := serveGo(t, func(w http.ResponseWriter, r *http.Request) {
+func TestHeadersAndTrailersWithGoServer(t *testing.T) {
+	addr := startGoServer(t, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		w.Header().Set("Trailer", "X-Sum")
 		w.WriteHeader(http.StatusEarlyHints)
@@ -175,12 +175,12 @@ func TestGoServerSees(t *testing.T) {
 		_, _ = io.WriteString(w, "gone")
 		w.Header().Set("X-Sum", "4")
 	})
-	c := dialOurs(t, addr, Options{})
-	h := get("/p")
+	c := dialClient(t, addr, Options{})
+	h := getRequest("/p")
 	h.Method = "POST"
 	h.Fields.Append("cookie", "a=1")
 	h.Fields.Append("trailer", "x-t")
-	s := open(t, c, h, false)
+	s := openStream(t, c, h, false)
 	_, _ = s.Write([]byte("body"))
 	var trailer header.Fields
 	trailer.Append("x-t", "t")
@@ -205,10 +205,10 @@ func TestGoServerSees(t *testing.T) {
 }
 
 func TestGoClientOpensTunnel(t *testing.T) {
-	addr := serveOurs(t, echo)
+	addr := startServer(t, echoHandler)
 	pr, pw := io.Pipe()
 	req := &http.Request{Method: "CONNECT", URL: mustURL("https://" + addr), Host: "10.0.0.1:80", Header: http.Header{}, Body: pr}
-	resp, err := goClient(t).Do(req)
+	resp, err := newGoClient(t).Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestGoClientOpensTunnel(t *testing.T) {
 }
 
 func TestTunnelToGoServer(t *testing.T) {
-	addr := serveGo(t, func(w http.ResponseWriter, r *http.Request) {
+	addr := startGoServer(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != "CONNECT" || r.Host != "10.0.0.1:80" {
 			t.Errorf("%s %s", r.Method, r.Host)
 		}
@@ -230,8 +230,8 @@ func TestTunnelToGoServer(t *testing.T) {
 		b, _ := io.ReadAll(r.Body)
 		_, _ = w.Write(bytes.ToUpper(b))
 	})
-	c := dialOurs(t, addr, Options{})
-	s := open(t, c, &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"}, false)
+	c := dialClient(t, addr, Options{})
+	s := openStream(t, c, &message.Head{Method: "CONNECT", Authority: "10.0.0.1:80"}, false)
 	if h, end := readHead(t, s); h.Status != 200 || end {
 		t.Fatal(h.Status, end)
 	}
@@ -247,28 +247,28 @@ func TestTunnelToGoServer(t *testing.T) {
 	testutil.WaitFor(t, "stream forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
-func TestHundredStreamsWithOneStalled(t *testing.T) {
-	addr := serveOurs(t, func(s *Stream) {
+func TestStalledStreamDoesNotBlockOthers(t *testing.T) {
+	addr := startServer(t, func(s *Stream) {
 		h, _ := readHead(t, s)
-		_ = s.WriteHead(ok(), false)
+		_ = s.WriteHead(okResponse(), false)
 		if h.Path == "/stalled" {
-			_, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 64 << 20})
+			_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 64 << 20})
 			return
 		}
-		_, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 1 << 20})
+		_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20})
 		_ = s.CloseWrite(nil)
 	})
-	c := dialOurs(t, addr, Options{})
-	stalled := open(t, c, get("/stalled"), true)
+	c := dialClient(t, addr, Options{})
+	stalled := openStream(t, c, getRequest("/stalled"), true)
 	readHead(t, stalled) // and nothing more
 	var others []*Stream
 	for range 99 {
-		others = append(others, open(t, c, get("/"), true))
+		others = append(others, openStream(t, c, getRequest("/"), true))
 	}
 	if _, err := c.Open(); !errors.Is(err, ErrTooManyStreams) {
 		t.Errorf("the 101st stream: %v", err)
 	}
-	_, want := sum(t, &pattern{n: 1 << 20})
+	_, want := readChecksum(t, &patternReader{n: 1 << 20})
 	var all sync.WaitGroup
 	for _, s := range others { // which none could end before it was read: each has more than a window
 		all.Go(func() {
@@ -276,7 +276,7 @@ func TestHundredStreamsWithOneStalled(t *testing.T) {
 			if _, err := s.ReadHead(&h); err != nil {
 				t.Error(err)
 			}
-			if n, got := sum(t, s); n != 1<<20 || got != want {
+			if n, got := readChecksum(t, s); n != 1<<20 || got != want {
 				t.Errorf("%d bytes, %x", n, got)
 			}
 		})
@@ -290,15 +290,15 @@ func TestHundredStreamsWithOneStalled(t *testing.T) {
 	testutil.WaitFor(t, "all streams forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
-func TestDrainFinishesWhatIsInFlight(t *testing.T) {
+func TestDrainFinishesInFlightStreams(t *testing.T) {
 	release := make(chan struct{})
 	var server *Conn
 	started := make(chan struct{}, 1)
-	addr := listen(t, func(nc net.Conn) {
+	addr := listenTLS(t, func(nc net.Conn) {
 		server = NewServer(nc, Options{}, func(s *Stream) {
 			started <- struct{}{}
 			<-release
-			_ = s.WriteHead(ok(), false)
+			_ = s.WriteHead(okResponse(), false)
 			_, _ = s.Write([]byte("whole"))
 			_ = s.CloseWrite(nil)
 		})
@@ -306,17 +306,17 @@ func TestDrainFinishesWhatIsInFlight(t *testing.T) {
 			t.Error("an orderly end: ", err)
 		}
 	})
-	away := make(chan struct{})
+	goAway := make(chan struct{})
 	nc, err := tls.Dial("tcp", addr, clientTLS())
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := NewClient(nc, Options{OnGoAway: func(*Conn) { close(away) }})
+	c := NewClient(nc, Options{OnGoAway: func(*Conn) { close(goAway) }})
 	go func() { _ = c.Serve() }()
-	s := open(t, c, get("/"), true)
+	s := openStream(t, c, getRequest("/"), true)
 	<-started
 	server.Shutdown(0)
-	<-away
+	<-goAway
 	if _, err := c.Open(); !errors.Is(err, ErrGoAway) {
 		t.Errorf("Open after GOAWAY: %v", err)
 	}
@@ -342,14 +342,14 @@ func TestDrainFinishesWhatIsInFlight(t *testing.T) {
 func TestGoClientIsDrained(t *testing.T) {
 	var mu sync.Mutex
 	var conns []*Conn
-	addr := listen(t, func(nc net.Conn) {
-		c := NewServer(nc, Options{}, func(s *Stream) { _ = s.WriteHead(ok(), true) })
+	addr := listenTLS(t, func(nc net.Conn) {
+		c := NewServer(nc, Options{}, func(s *Stream) { _ = s.WriteHead(okResponse(), true) })
 		mu.Lock()
 		conns = append(conns, c)
 		mu.Unlock()
 		_ = c.Serve()
 	})
-	client := goClient(t)
+	client := newGoClient(t)
 	for i := range 300 {
 		if i%10 == 9 {
 			mu.Lock()
@@ -366,16 +366,16 @@ func TestGoClientIsDrained(t *testing.T) {
 
 func TestConnectionLossResetsStreams(t *testing.T) {
 	kill := make(chan net.Conn, 1)
-	addr := listen(t, func(nc net.Conn) {
+	addr := listenTLS(t, func(nc net.Conn) {
 		kill <- nc
-		_ = NewServer(nc, Options{}, func(s *Stream) { <-s.c.Done() }).Serve()
+		_ = NewServer(nc, Options{}, func(s *Stream) { <-s.conn.Done() }).Serve()
 	})
-	c := dialOurs(t, addr, Options{})
-	s := open(t, c, get("/"), false)
+	c := dialClient(t, addr, Options{})
+	s := openStream(t, c, getRequest("/"), false)
 	lost := make(chan *message.ResetError, 2)
 	s.OnReset(func(e *message.ResetError) { lost <- e })
 	_ = (<-kill).(*tls.Conn).NetConn().Close()
-	if e := <-lost; !e.Lost {
+	if e := <-lost; !e.ConnLost {
 		t.Error(e)
 	}
 	if _, err := s.Write([]byte("x")); err == nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // inTime runs a connection between two of ours where time passes as soon as nobody has anything to do.
-func inTime(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
+func withFakeClockPair(t *testing.T, server, client Options, handler func(*Stream), f func(server, client *Conn)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		a, b := net.Pipe()
@@ -27,10 +27,10 @@ func inTime(t *testing.T, server, client Options, handler func(*Stream), f func(
 }
 
 // A peer that answers PINGs keeps its connection, for as long as it likes.
-func TestAnsweredPingsKeepTheConnection(t *testing.T) {
+func TestAckedKeepalivesKeepConnectionOpen(t *testing.T) {
 	o := Options{KeepaliveInterval: 10 * time.Second, KeepaliveTimeout: 20 * time.Second}
-	inTime(t, o, o, echo, func(server, client *Conn) {
-		s := open(t, client, connectHead(), false)
+	withFakeClockPair(t, o, o, echoHandler, func(server, client *Conn) {
+		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
 		if err := errors.Join(server.Err(), client.Err()); err != nil || !client.CanOpen() {
@@ -42,8 +42,8 @@ func TestAnsweredPingsKeepTheConnection(t *testing.T) {
 
 // A connection is idle from the end of its last stream on.
 func TestIdleConnectionCloses(t *testing.T) {
-	inTime(t, Options{}, Options{IdleTimeout: time.Minute}, echo, func(server, client *Conn) {
-		s := open(t, client, connectHead(), false)
+	withFakeClockPair(t, Options{}, Options{IdleTimeout: time.Minute}, echoHandler, func(server, client *Conn) {
+		s := openStream(t, client, connectHead(), false)
 		readHead(t, s)
 		time.Sleep(time.Hour)
 		if client.ActiveStreams() != 1 || client.Err() != nil || !client.CanOpen() {
@@ -66,18 +66,18 @@ func TestIdleConnectionCloses(t *testing.T) {
 
 // A client that has ended its request waits for the answer as long as it likes.
 func TestHalfCloseIsNotACancel(t *testing.T) {
-	inTime(t, Options{}, Options{}, func(s *Stream) {
+	withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
 		s.OnReset(func(e *message.ResetError) { t.Error("reset: ", e) })
 		readHead(t, s)
 		if _, err := io.ReadAll(s); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(time.Hour)
-		if err := s.WriteHead(ok(), true); err != nil {
+		if err := s.WriteHead(okResponse(), true); err != nil {
 			t.Error(err)
 		}
 	}, func(_, client *Conn) {
-		if h, end := readHead(t, open(t, client, get("/"), true)); h.Status != 200 || !end {
+		if h, end := readHead(t, openStream(t, client, getRequest("/"), true)); h.Status != 200 || !end {
 			t.Error(h.Status, end)
 		}
 	})
@@ -90,8 +90,8 @@ func TestMaxAge(t *testing.T) {
 		"client": {client: Options{MaxAge: time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inTime(t, o.server, o.client, echo, func(server, client *Conn) {
-				s := open(t, client, connectHead(), false)
+			withFakeClockPair(t, o.server, o.client, echoHandler, func(server, client *Conn) {
+				s := openStream(t, client, connectHead(), false)
 				readHead(t, s)
 				time.Sleep(50 * time.Second)
 				if !client.CanOpen() {

@@ -15,8 +15,8 @@ import (
 
 // A peer that breaks the protocol and has more under way is told why and then sees the end, instead of a reset that takes the
 // GOAWAY away from it: on a socket and in a tunnel.
-func TestGoAwayIsFollowedByTheEnd(t *testing.T) {
-	serve := func(rw io.ReadWriteCloser) { _ = NewServer(rw, Options{}, echo).Serve() }
+func TestGoAwayIsFollowedByEOF(t *testing.T) {
+	serve := func(rw io.ReadWriteCloser) { _ = NewServer(rw, Options{}, echoHandler).Serve() }
 	broken := appendSettings([]byte(http2.ClientPreface))
 	broken = append(broken, 0, 0, 8, byte(frameData), 0, 0, 0, 0, 0) // DATA on stream 0
 	broken = append(broken, make([]byte, 48<<10)...)                 // more than one read takes
@@ -41,23 +41,23 @@ func TestGoAwayIsFollowedByTheEnd(t *testing.T) {
 		if _, err := c.Write(broken); err != nil {
 			t.Fatal(err)
 		}
-		wantGoAwayAndEnd(t, c)
+		wantGoAwayThenEOF(t, c)
 	})
 	t.Run("tunnel", func(t *testing.T) {
-		inTime(t, Options{}, Options{}, func(s *Stream) {
+		withFakeClockPair(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
-			_ = s.WriteHead(ok(), false)
+			_ = s.WriteHead(okResponse(), false)
 			time.Sleep(20 * time.Millisecond)
 			serve(s.Tunnel())
 		}, func(_, client *Conn) {
-			s := open(t, client, connectHead(), false)
+			s := openStream(t, client, connectHead(), false)
 			reset := make(chan *message.ResetError, 1)
 			s.OnReset(func(e *message.ResetError) { reset <- e })
 			readHead(t, s)
 			if _, err := s.Write(broken); err != nil {
 				t.Fatal(err)
 			}
-			wantGoAwayAndEnd(t, s)
+			wantGoAwayThenEOF(t, s)
 			_ = s.CloseWrite(nil)
 			testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 			select {
@@ -69,20 +69,20 @@ func TestGoAwayIsFollowedByTheEnd(t *testing.T) {
 	})
 }
 
-func wantGoAwayAndEnd(t *testing.T, r io.Reader) {
+func wantGoAwayThenEOF(t *testing.T, r io.Reader) {
 	t.Helper()
 	f := http2.NewFramer(io.Discard, r)
-	told := false
+	sawGoAway := false
 	for {
 		frame, err := f.ReadFrame()
 		if err != nil {
-			if !told || !errors.Is(err, io.EOF) {
-				t.Errorf("it ended with %v, GOAWAY %v", err, told)
+			if !sawGoAway || !errors.Is(err, io.EOF) {
+				t.Errorf("it ended with %v, GOAWAY %v", err, sawGoAway)
 			}
 			return
 		}
 		if g, ok := frame.(*http2.GoAwayFrame); ok {
-			told = message.ResetCode(g.ErrCode) == message.ProtocolError
+			sawGoAway = message.ResetCode(g.ErrCode) == message.ProtocolError
 		}
 	}
 }

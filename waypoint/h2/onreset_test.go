@@ -13,7 +13,7 @@ import (
 // another request then.
 func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 	ready, running, release, returned := make(chan struct{}), make(chan struct{}), make(chan struct{}), make(chan struct{})
-	addr := serveOurs(t, func(s *Stream) {
+	addr := startServer(t, func(s *Stream) {
 		var h message.Head
 		if _, err := s.ReadHead(&h); err != nil {
 			return
@@ -24,7 +24,7 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 		s.OnReset(nil)
 		close(returned)
 	})
-	s := open(t, dialOurs(t, addr, Options{}), get("/"), false)
+	s := openStream(t, dialClient(t, addr, Options{}), getRequest("/"), false)
 	<-ready
 	s.Reset(message.Cancel)
 	<-running
@@ -42,15 +42,15 @@ func TestOnResetNilWaitsForACallInProgress(t *testing.T) {
 }
 
 // What came in a tunnel before it was reset can be read, and then the error; of another answer nothing can.
-func TestWhatCameBeforeAReset(t *testing.T) {
-	_, client := pair(t, Options{}, Options{}, func(s *Stream) {
+func TestOnlyTunnelDataSurvivesReset(t *testing.T) {
+	_, client := newConnPair(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
-		_ = s.WriteHead(ok(), false)
+		_ = s.WriteHead(okResponse(), false)
 		_, _ = s.Write([]byte("bytes"))
 		s.Reset(message.Cancel)
 	})
-	for want, request := range map[string]*message.Head{"bytes": connectHead(), "": get("/")} {
-		s := open(t, client, request, false)
+	for want, request := range map[string]*message.Head{"bytes": connectHead(), "": getRequest("/")} {
+		s := openStream(t, client, request, false)
 		reset := make(chan struct{})
 		s.OnReset(func(*message.ResetError) { close(reset) })
 		<-reset

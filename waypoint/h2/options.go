@@ -70,7 +70,7 @@ type Options struct {
 	Overloaded func() (refuse bool)
 
 	// Workers run a server's handlers; nil: each stream gets a goroutine of its own.
-	Workers *Workers
+	Workers *WorkerPool
 
 	// OnGoAway is called once, from any goroutine, when the connection takes no new streams any more: the peer said so, this
 	// side shuts down, or it ended. It must not block.
@@ -147,21 +147,21 @@ func (l Limits) withDefaults() Limits {
 }
 
 // bucket is a token bucket that looks at the clock only when it is empty. It belongs to the reader.
-type bucket struct {
+type tokenBucket struct {
 	tokens, burst, perSecond int
-	filled                   time.Time
+	lastRefill               time.Time
 	// earned is taken before tokens. It is not bounded by burst: a client that takes a long download in small reads may answer
 	// a window full of DATA with thousands of WINDOW_UPDATEs before it gets any more.
-	earned int
+	earnedTokens int
 }
 
-func newBucket(burst, perSecond int) bucket {
-	return bucket{tokens: burst, burst: burst, perSecond: perSecond, filled: time.Now()}
+func newTokenBucket(burst, perSecond int) tokenBucket {
+	return tokenBucket{tokens: burst, burst: burst, perSecond: perSecond, lastRefill: time.Now()}
 }
 
-func (b *bucket) take(n int) bool {
-	if b.earned >= n {
-		b.earned -= n
+func (b *tokenBucket) take(n int) bool {
+	if b.earnedTokens >= n {
+		b.earnedTokens -= n
 		return true
 	}
 	b.tokens -= n
@@ -169,46 +169,46 @@ func (b *bucket) take(n int) bool {
 		return true
 	}
 	now := time.Now()
-	earned := int(min(now.Sub(b.filled), time.Minute) * time.Duration(b.perSecond) / time.Second)
+	earned := int(min(now.Sub(b.lastRefill), time.Minute) * time.Duration(b.perSecond) / time.Second)
 	if earned > 0 {
-		b.filled = now
-		b.give(earned)
+		b.lastRefill = now
+		b.refill(earned)
 	}
 	return b.tokens >= 0
 }
 
-func (b *bucket) give(n int) { b.tokens = min(b.tokens+n, b.burst) }
+func (b *tokenBucket) refill(n int) { b.tokens = min(b.tokens+n, b.burst) }
 
 // controlsPerData is how many control frames one frame with data allows. The longest DATA frame that is sent (32 KiB), read 4 KiB at
 // a time, is answered with 16: a WINDOW_UPDATE for the stream and one for the connection each time. golang.org/x/net does so.
-const controlsPerData = 20
+const controlFramesPerData = 20
 
 // dribble is how long a DATA frame must be that the peer's window cuts short, to allow control frames. Who takes a long answer byte by byte
 // makes this side work without end otherwise, since each WINDOW_UPDATE of 1 brings a frame that allows more of them (CVE-2019-9511).
-const dribble = 1 << 10
+const minEarningFrameSize = 1 << 10
 
 // maxEarned bounds what DATA that was sent allows: enough for a WINDOW_UPDATE of 4 KiB for the stream and one for the connection
 // over windows of 2 GiB, the largest there are.
-const maxEarned = 1 << 20
+const maxEarnedTokens = 1 << 20
 
 // spendControl accounts for a frame that moves no data.
-func (c *Conn) spendControl(n int, what string) error {
+func (c *Conn) chargeControlFrames(n int, frameName string) error {
 	if sent := c.out.dataFrames.Swap(0); sent > 0 {
-		c.controls.earned = int(min(int64(c.controls.earned)+sent*controlsPerData, maxEarned))
+		c.controlBucket.earnedTokens = int(min(int64(c.controlBucket.earnedTokens)+sent*controlFramesPerData, maxEarnedTokens))
 	}
-	if !c.controls.take(n) {
-		return connError(message.EnhanceYourCalm, "too many "+what+" frames")
+	if !c.controlBucket.take(n) {
+		return newConnError(message.EnhanceYourCalm, "too many "+frameName+" frames")
 	}
 	return nil
 }
 
 // spendReset accounts for a stream that was given up by the peer or through its fault.
-func (c *Conn) spendReset() error {
-	if done := c.completed.Swap(0); done > 0 {
-		c.resets.give(int(min(done, 1<<20)))
+func (c *Conn) chargeReset() error {
+	if done := c.completedStreams.Swap(0); done > 0 {
+		c.resetBucket.refill(int(min(done, 1<<20)))
 	}
-	if !c.resets.take(1) {
-		return connError(message.EnhanceYourCalm, "too many streams were reset")
+	if !c.resetBucket.take(1) {
+		return newConnError(message.EnhanceYourCalm, "too many streams were reset")
 	}
 	return nil
 }

@@ -10,19 +10,19 @@ import (
 // With ten thousand idle tunnels that is most of a proxy's memory, so such a handler can give its goroutine back: [Conn.ParkIdle],
 // called every second or so, tells those that have waited since the call before, and when the peer speaks a new goroutine goes
 // on where the old one stopped. A stream that is busy never notices.
-type park struct {
-	waiting   bool          // in AwaitOrPark
-	marked    bool          // … since the last ParkIdle at least
-	interrupt bool          // ParkIdle wants the goroutine back
-	resume    func()        // parked: goes on when there is something to read
-	limit     time.Duration // see CloseIdle; 0: none
-	since     int64         // when ParkIdle saw first that it waits; unix nanoseconds
+type parkState struct {
+	waiting       bool          // in AwaitOrPark
+	marked        bool          // … since the last ParkIdle at least
+	parkRequested bool          // ParkIdle wants the goroutine back
+	resume        func()        // parked: goes on when there is something to read
+	idleTimeout   time.Duration // see CloseIdle; 0: none
+	waitingSince  int64         // when ParkIdle saw first that it waits; unix nanoseconds
 	// parks and returns count goroutines that parked, and those that have left the handler: the last one finishes the stream.
-	parks, returns uint32
+	parkCount, returnCount uint32
 }
 
 // Sleeper is who waits in AwaitOrPark.
-type Sleeper interface {
+type Parkable interface {
 	// Park is called when the goroutine is about to be given back, on that goroutine. It lets go of what an idle tunnel does not need, and returns what goes on later.
 	Park() (resume func())
 }
@@ -30,28 +30,28 @@ type Sleeper interface {
 // AwaitOrPark waits like Await until Read would not block, and returns false; or it returns true: then the caller must leave the
 // stream's handler without touching the stream again, and the sleeper's resume will be called in a goroutine of its own when there is
 // something to read (or the end, or an error). resume then stands for the handler: what holds for it holds for resume.
-func (t tunnel) AwaitOrPark(who Sleeper) (parked bool) {
+func (t tunnel) AwaitOrPark(handler Parkable) (parked bool) {
 	r := &t.recv
 	p := &r.park
-	silent := func() bool { return r.data.n == 0 && !r.end && r.err == nil && !r.closed }
+	wouldBlock := func() bool { return r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed }
 	r.mu.Lock()
-	p.waiting, p.marked, p.interrupt = true, false, false
-	for silent() && !p.interrupt {
+	p.waiting, p.marked, p.parkRequested = true, false, false
+	for wouldBlock() && !p.parkRequested {
 		r.ready.Wait()
 	}
-	p.waiting, parked = false, silent()
+	p.waiting, parked = false, wouldBlock()
 	r.mu.Unlock()
 	if !parked {
 		return false
 	}
-	resume := who.Park()
+	resume := handler.Park()
 	r.mu.Lock()
 	p.resume = resume
-	p.parks++
+	p.parkCount++
 	r.parked.Store(true)
-	spoken := !silent()
+	readable := !wouldBlock()
 	r.mu.Unlock()
-	if spoken { // meanwhile, and nobody was there to be woken
+	if readable { // meanwhile, and nobody was there to be woken
 		t.unpark()
 	}
 	return true
@@ -62,7 +62,7 @@ func (t tunnel) AwaitOrPark(who Sleeper) (parked bool) {
 func (t tunnel) CloseIdle(after time.Duration) {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	t.recv.park.limit = after
+	t.recv.park.idleTimeout = after
 }
 
 // ParkIdle takes the goroutines of streams that have waited in AwaitOrPark since the last call, and says how many.
@@ -76,14 +76,14 @@ func (c *Conn) ParkIdle() (parked int) {
 		r.mu.Lock()
 		p := &r.park
 		if p.waiting && !p.marked {
-			p.since = now
+			p.waitingSince = now
 		}
-		idle := (p.waiting || p.resume != nil) && p.limit > 0 && now-p.since >= int64(p.limit) && r.data.n == 0 && !r.closed
+		idle := (p.waiting || p.resume != nil) && p.idleTimeout > 0 && now-p.waitingSince >= int64(p.idleTimeout) && r.data.size == 0 && !r.readClosed
 		if idle {
-			r.closed, r.deaf = true, true
+			r.readClosed, r.writeStillOpen = true, true
 		}
 		if p.waiting {
-			if p.interrupt = p.marked; p.interrupt {
+			if p.parkRequested = p.marked; p.parkRequested {
 				parked++
 				r.ready.Broadcast()
 			}
@@ -91,14 +91,14 @@ func (c *Conn) ParkIdle() (parked int) {
 		}
 		r.mu.Unlock()
 		if idle {
-			s.wake() // who waits sees that no more is to come, and closes
+			s.wakeReader() // who waits sees that no more is to come, and closes
 		}
 	}
 	return parked
 }
 
 // wake tells whoever waits for the stream that there is something to read.
-func (s *Stream) wake() {
+func (s *Stream) wakeReader() {
 	s.recv.ready.Broadcast()
 	if s.recv.parked.Load() {
 		s.unpark()
@@ -113,16 +113,16 @@ func (s *Stream) unpark() {
 	r.parked.Store(false)
 	r.mu.Unlock()
 	if f != nil {
-		s.c.opts.Workers.start(job{s: s, resume: f})
+		s.conn.opts.Workers.start(handlerJob{stream: s, resume: f})
 	}
 }
 
 // left notes that a goroutine has left the handler, and tells whether it was the last: the one that did not park, or an older
 // one that was slower to leave.
-func (s *Stream) left() (last bool) {
+func (s *Stream) recordHandlerReturn() (last bool) {
 	r := &s.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.park.returns++
-	return r.park.returns > r.park.parks
+	r.park.returnCount++
+	return r.park.returnCount > r.park.parkCount
 }

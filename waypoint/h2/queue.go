@@ -8,9 +8,9 @@ import (
 )
 
 // queue holds received bytes in chunks that come from pools, so that an empty queue holds nothing.
-type queue struct {
+type chunkQueue struct {
 	head, tail *chunk
-	n          int
+	size       int
 }
 
 // chunk is a piece of a queue, and a [message.Block] once it has left the queue.
@@ -23,25 +23,25 @@ type chunk struct {
 // largeChunk holds a full frame. Before it there is room for what goes out before a block: frame headers, short frames, and
 // what is left of the block before (output.gather); the sum is a size that Go's allocator has.
 const (
-	largeChunk = headroom + defaultMaxFrameSize
-	headroom   = 2 << 10
+	largeChunkSize = chunkHeadroom + defaultMaxFrameSize
+	chunkHeadroom  = 2 << 10
 )
 
 // chunkSizes: a small answer, the smallest window, a page, a full frame. Chunks of one size are interchangeable, so the pools may be shared by all
 // connections; they hold memory, no state.
 var (
-	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, largeChunk}
+	chunkSizes = [...]int{1 << 10, 2 << 10, 4 << 10, largeChunkSize}
 	chunkPools [len(chunkSizes)]sync.Pool
 )
 
 func newChunk(n int) *chunk {
-	class := sizeFor(chunkSizes[:], n)
+	class := sizeClassFor(chunkSizes[:], n)
 	c, ok := chunkPools[class].Get().(*chunk)
 	if !ok {
 		c = &chunk{buf: make([]byte, chunkSizes[class])}
 	}
 	if class == len(chunkSizes)-1 {
-		c.r, c.w = headroom, headroom
+		c.r, c.w = chunkHeadroom, chunkHeadroom
 	} else {
 		c.r, c.w = 0, 0
 	}
@@ -54,7 +54,7 @@ func (c *chunk) free() {
 }
 
 // sizeFor is the index of the first of some sizes, in ascending order, that is enough for n bytes, or of the last one.
-func sizeFor(sizes []int, n int) int {
+func sizeClassFor(sizes []int, n int) int {
 	i, _ := slices.BinarySearch(sizes, n)
 	return min(i, len(sizes)-1)
 }
@@ -68,16 +68,16 @@ func (c *chunk) Free() { c.free() }
 func (c *chunk) len() int { return c.w - c.r }
 
 // room is the memory that is still free.
-func (c *chunk) room() []byte { return c.buf[c.w:] }
+func (c *chunk) freeSpace() []byte { return c.buf[c.w:] }
 
 // push copies p to the end of the queue.
-func (q *queue) push(p []byte) {
-	q.n += len(p)
+func (q *chunkQueue) push(p []byte) {
+	q.size += len(p)
 	for len(p) > 0 {
 		t := q.tail
 		if t == nil || t.w == len(t.buf) {
 			t = newChunk(len(p))
-			q.append(t)
+			q.linkTail(t)
 		}
 		n := copy(t.buf[t.w:], p)
 		t.w += n
@@ -86,12 +86,12 @@ func (q *queue) push(p []byte) {
 }
 
 // link makes c, which must not be empty, the end of the queue.
-func (q *queue) link(c *chunk) {
-	q.n += c.len()
-	q.append(c)
+func (q *chunkQueue) pushChunk(c *chunk) {
+	q.size += c.len()
+	q.linkTail(c)
 }
 
-func (q *queue) append(c *chunk) {
+func (q *chunkQueue) linkTail(c *chunk) {
 	if q.tail == nil {
 		q.head = c
 	} else {
@@ -101,7 +101,7 @@ func (q *queue) append(c *chunk) {
 }
 
 // pop copies bytes from the beginning of the queue to p.
-func (q *queue) pop(p []byte) int {
+func (q *chunkQueue) pop(p []byte) int {
 	n := 0
 	for n < len(p) && q.head != nil {
 		h := q.head
@@ -111,26 +111,26 @@ func (q *queue) pop(p []byte) int {
 		if h.r < h.w {
 			break
 		}
-		q.unlink()
+		q.unlinkHead()
 		h.free()
 	}
-	q.n -= n
+	q.size -= n
 	return n
 }
 
 // take takes the first chunk out of the queue; nil if it is longer than limit.
-func (q *queue) take(limit int64) *chunk {
+func (q *chunkQueue) popChunk(limit int64) *chunk {
 	h := q.head
 	if h == nil || int64(h.len()) > limit {
 		return nil
 	}
-	q.unlink()
-	q.n -= h.len()
+	q.unlinkHead()
+	q.size -= h.len()
 	return h
 }
 
 // unlink takes the first chunk out of the list.
-func (q *queue) unlink() {
+func (q *chunkQueue) unlinkHead() {
 	h := q.head
 	if q.head = h.next; q.head == nil {
 		q.tail = nil
@@ -139,14 +139,14 @@ func (q *queue) unlink() {
 }
 
 // drop empties the queue and returns how many bytes were in it.
-func (q *queue) drop() int {
-	n := q.n
+func (q *chunkQueue) discardAll() int {
+	n := q.size
 	for c := q.head; c != nil; {
 		next := c.next
 		c.free()
 		c = next
 	}
-	*q = queue{}
+	*q = chunkQueue{}
 	return n
 }
 

@@ -15,39 +15,39 @@ import (
 
 // scenePeer is the other side of a scene. Its frames are written and read by golang.org/x/net.
 type scenePeer struct {
-	sc       *scene
+	scene    *scene
 	fixture  *fixture // writes frames into staged
-	staged   stagedBytes
+	staged   stagingConn
 	sent     map[uint32]int // body bytes, by stream
 	received map[uint32]int
 
-	in      bytes.Buffer
-	framer  *http2.Framer
-	decoder *hpack.Decoder
-	block   []byte
+	in          bytes.Buffer
+	framer      *http2.Framer
+	decoder     *hpack.Decoder
+	headerBlock []byte
 }
 
 // stagedBytes are what the peer has written, and our side cannot read yet.
-type stagedBytes struct {
+type stagingConn struct {
 	net.Conn
 	b []byte
 }
 
-func (s *stagedBytes) Write(p []byte) (int, error) {
+func (s *stagingConn) Write(p []byte) (int, error) {
 	s.b = append(s.b, p...)
 	return len(p), nil
 }
 
 func newScenePeer(sc *scene) *scenePeer {
-	p := &scenePeer{sc: sc, sent: map[uint32]int{}, received: map[uint32]int{}, decoder: hpack.NewDecoder(4096, nil)}
-	f := &fixture{t: sc.t, nc: &p.staged, fr: http2.NewFramer(&p.staged, nil)}
-	f.enc, f.fr.AllowIllegalWrites = hpack.NewEncoder(&f.block), true
+	p := &scenePeer{scene: sc, sent: map[uint32]int{}, received: map[uint32]int{}, decoder: hpack.NewDecoder(4096, nil)}
+	f := &fixture{t: sc.t, peerConn: &p.staged, framer: http2.NewFramer(&p.staged, nil)}
+	f.enc, f.framer.AllowIllegalWrites = hpack.NewEncoder(&f.block), true
 	p.fixture, p.framer = f, http2.NewFramer(nil, &p.in)
 	return p
 }
 
 // bodyBytes are n bytes of every body, from an offset on. A prime period shows bytes that are lost, doubled or out of order.
-func bodyBytes(from, n int) []byte {
+func patternBytes(from, n int) []byte {
 	const period = 251
 	var one [period]byte
 	for i := range one {
@@ -63,38 +63,38 @@ func bodyBytes(from, n int) []byte {
 //	breaks           writing to it fails
 //	… ; but 5        the last bytes come with the next line, which may be "rest"
 //	… apart=5        so many times, each in a read of its own
-func (sc *scene) peer(words []string) {
+func (sc *scene) runPeerLine(words []string) {
 	if times, ok := strings.CutPrefix(words[len(words)-1], "apart="); ok {
-		for range sc.number(times) {
-			sc.peer(words[:len(words)-1])
+		for range sc.parseInt(times) {
+			sc.runPeerLine(words[:len(words)-1])
 			synctest.Wait()
 		}
 		return
 	}
 	p, late := sc.remote, 0
-	var then func(*memoryWire)
+	var then func(*memoryTransport)
 	for len(words) > 0 {
 		n := slices.Index(append(slices.Clip(words), ";"), ";")
 		switch one := words[:n]; one[0] {
 		case "stalls":
-			sc.wire.change(func(w *memoryWire) { w.stalled = true })
-			sc.c.Ping() // the writer is busy with this, so that all that follows is one batch
+			sc.wire.update(func(w *memoryTransport) { w.stalled = true })
+			sc.conn.Ping() // the writer is busy with this, so that all that follows is one batch
 			synctest.Wait()
 		case "reads":
-			then = func(w *memoryWire) { w.stalled = false }
+			then = func(w *memoryTransport) { w.stalled = false }
 		case "ends":
-			then = func(w *memoryWire) { w.inErr = io.EOF }
+			then = func(w *memoryTransport) { w.inErr = io.EOF }
 		case "breaks":
-			then = func(w *memoryWire) { w.outErr = errWireBroken }
+			then = func(w *memoryTransport) { w.outErr = errWireBroken }
 		case "but":
-			late = sc.number(one[1])
+			late = sc.parseInt(one[1])
 		case "rest":
 		default:
-			p.frame(one)
+			p.writeFrame(one)
 		}
 		words = words[min(n+1, len(words)):]
 	}
-	sc.wire.change(func(w *memoryWire) {
+	sc.wire.update(func(w *memoryTransport) {
 		now := len(p.staged.b) - late
 		w.in, p.staged.b = append(w.in, p.staged.b[:now]...), p.staged.b[now:]
 		if then != nil {
@@ -103,18 +103,18 @@ func (sc *scene) peer(words []string) {
 	})
 }
 
-func (p *scenePeer) frame(words []string) {
+func (p *scenePeer) writeFrame(words []string) {
 	f := p.fixture
 	headers := func(pseudo ...string) {
-		p.asInFixtures(slices.Concat([]string{"HEADERS", words[1]}, pseudo, words[2:]))
+		p.writeFixtureFrame(slices.Concat([]string{"HEADERS", words[1]}, pseudo, words[2:]))
 	}
 	switch kind := words[0]; kind {
 	case "PREFACE":
-		_, _ = io.WriteString(f.nc, http2.ClientPreface)
+		_, _ = io.WriteString(f.peerConn, http2.ClientPreface)
 	case "ACK":
-		_ = f.fr.WriteSettingsAck()
+		_ = f.framer.WriteSettingsAck()
 	case "PONG":
-		_ = f.fr.WritePing(true, [8]byte([]byte(words[1])))
+		_ = f.framer.WritePing(true, [8]byte([]byte(words[1])))
 	case "GET", "POST", "HEAD":
 		headers(":method="+kind, ":scheme=http", ":authority=a", ":path=/")
 	case "CONNECT":
@@ -122,34 +122,34 @@ func (p *scenePeer) frame(words []string) {
 	case "100", "103", "199", "200", "201", "204", "300", "304", "404":
 		headers(":status=" + kind)
 	case "DATA":
-		p.data(uint32(p.sc.number(words[1])), p.sc.number(words[2]), words[3:])
+		p.writeData(uint32(p.scene.parseInt(words[1])), p.scene.parseInt(words[2]), words[3:])
 	case "GOAWAY": // with so many bytes of debug data
 		words = append(words, "0")
-		_ = f.fr.WriteGoAway(uint32(p.sc.number(words[1])), http2.ErrCode(p.sc.number(words[2])), bytes.Repeat([]byte("x"), p.sc.number(words[3])))
+		_ = f.framer.WriteGoAway(uint32(p.scene.parseInt(words[1])), http2.ErrCode(p.scene.parseInt(words[2])), bytes.Repeat([]byte("x"), p.scene.parseInt(words[3])))
 	case "ZEROS":
-		_, _ = f.nc.Write(make([]byte, p.sc.number(words[1])))
+		_, _ = f.peerConn.Write(make([]byte, p.scene.parseInt(words[1])))
 	default:
-		p.asInFixtures(words)
+		p.writeFixtureFrame(words)
 	}
 }
 
-func (p *scenePeer) asInFixtures(words []string) {
-	p.fixture.do(`> "` + strings.Join(words, `" "`) + `"`)
+func (p *scenePeer) writeFixtureFrame(words []string) {
+	p.fixture.runLine(`> "` + strings.Join(words, `" "`) + `"`)
 }
 
-func (p *scenePeer) data(id uint32, n int, more []string) {
+func (p *scenePeer) writeData(id uint32, n int, more []string) {
 	var padding []byte
 	times := 1
 	for _, w := range more {
 		switch name, value, _ := strings.Cut(w, "="); name {
 		case "pad":
-			padding = make([]byte, p.sc.number(value))
+			padding = make([]byte, p.scene.parseInt(value))
 		case "times":
-			times = p.sc.number(value)
+			times = p.scene.parseInt(value)
 		}
 	}
 	for range times {
-		_ = p.fixture.fr.WriteDataPadded(id, slices.Contains(more, "end"), bodyBytes(p.sent[id], n), padding)
+		_ = p.fixture.framer.WriteDataPadded(id, slices.Contains(more, "end"), patternBytes(p.sent[id], n), padding)
 		p.sent[id] += n
 	}
 }
@@ -158,19 +158,19 @@ func (p *scenePeer) data(id uint32, n int, more []string) {
 func (p *scenePeer) receive(b []byte) {
 	b, greets := bytes.CutPrefix(b, []byte(http2.ClientPreface))
 	if greets {
-		p.sc.note(0, "< PREFACE")
+		p.scene.recordf(0, "< PREFACE")
 	}
 	for p.in.Write(b); p.in.Len() > 0; {
 		frame, err := p.framer.ReadFrame()
 		if err != nil {
-			p.sc.t.Error("our side has sent what is no frame: ", err)
+			p.scene.t.Error("our side has sent what is no frame: ", err)
 			return
 		}
-		p.sc.note(frame.Header().StreamID, "< %s", p.describe(frame))
+		p.scene.recordf(frame.Header().StreamID, "< %s", p.describeFrame(frame))
 	}
 }
 
-func (p *scenePeer) describe(frame http2.Frame) string {
+func (p *scenePeer) describeFrame(frame http2.Frame) string {
 	h := frame.Header()
 	text := fmt.Sprintf("%v %d", h.Type, h.StreamID)
 	if f, ok := frame.(interface{ StreamEnded() bool }); ok && f.StreamEnded() {
@@ -178,15 +178,15 @@ func (p *scenePeer) describe(frame http2.Frame) string {
 	}
 	switch f := frame.(type) {
 	case *http2.DataFrame:
-		if !bytes.Equal(f.Data(), bodyBytes(p.received[h.StreamID], len(f.Data()))) {
-			p.sc.t.Errorf("stream %d: other bytes were sent than written", h.StreamID)
+		if !bytes.Equal(f.Data(), patternBytes(p.received[h.StreamID], len(f.Data()))) {
+			p.scene.t.Errorf("stream %d: other bytes were sent than written", h.StreamID)
 		}
 		p.received[h.StreamID] += len(f.Data())
 		return fmt.Sprintf("%s, %d bytes", text, h.Length)
 	case *http2.HeadersFrame:
-		return text + p.fragment(f.HeaderBlockFragment(), f.HeadersEnded())
+		return text + p.describeFragment(f.HeaderBlockFragment(), f.HeadersEnded())
 	case *http2.ContinuationFrame:
-		return text + p.fragment(f.HeaderBlockFragment(), f.HeadersEnded())
+		return text + p.describeFragment(f.HeaderBlockFragment(), f.HeadersEnded())
 	case *http2.RSTStreamFrame:
 		return fmt.Sprintf("%s %v", text, f.ErrCode)
 	case *http2.WindowUpdateFrame:
@@ -209,19 +209,19 @@ func (p *scenePeer) describe(frame http2.Frame) string {
 }
 
 // fragment describes a part of a header block. A field that must never be indexed has "!" behind it.
-func (p *scenePeer) fragment(b []byte, last bool) (text string) {
-	if p.block = append(p.block, b...); !last || len(p.block) > 1000 {
+func (p *scenePeer) describeFragment(b []byte, last bool) (text string) {
+	if p.headerBlock = append(p.headerBlock, b...); !last || len(p.headerBlock) > 1000 {
 		text = fmt.Sprintf(", %d bytes", len(b))
 	}
 	if !last {
 		return text
 	}
-	list, err := p.decoder.DecodeFull(p.block)
-	if p.block = nil; err != nil {
-		p.sc.t.Error(err)
+	list, err := p.decoder.DecodeFull(p.headerBlock)
+	if p.headerBlock = nil; err != nil {
+		p.scene.t.Error(err)
 	}
 	for _, f := range list {
-		if text += " " + f.Name + "=" + shorten(f.Value); f.Sensitive {
+		if text += " " + f.Name + "=" + abbreviateXRun(f.Value); f.Sensitive {
 			text += "!"
 		}
 	}
@@ -229,7 +229,7 @@ func (p *scenePeer) fragment(b []byte, last bool) (text string) {
 }
 
 // shorten writes a long run of x as the scenes do.
-func shorten(s string) string {
+func abbreviateXRun(s string) string {
 	if head := strings.TrimRight(s, "x"); len(s)-len(head) > 20 {
 		return fmt.Sprintf("%sx*%d", head, len(s)-len(head))
 	}

@@ -42,7 +42,7 @@ func TestScenes(t *testing.T) {
 		for i, want := range parts[1:] {
 			title, _, _ := strings.Cut(want, "\n")
 			t.Run(strings.TrimSuffix(filepath.Base(file), ".txt")+"/"+title, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) { parts[i+1] = playScene(t, want) })
+				synctest.Test(t, func(t *testing.T) { parts[i+1] = runScene(t, want) })
 				if got := parts[i+1]; got != want && !*update {
 					t.Errorf("%s\nthe whole scene:\n%s", firstDifference("# "+want, "# "+got), got)
 				}
@@ -57,7 +57,7 @@ func TestScenes(t *testing.T) {
 }
 
 // playScene returns the scene with the lines that came out.
-func playScene(t *testing.T, text string) string {
+func runScene(t *testing.T, text string) string {
 	var out []string
 	var sc *scene
 	for i, line := range strings.Split(text, "\n") {
@@ -65,7 +65,7 @@ func playScene(t *testing.T, text string) string {
 			continue
 		}
 		out = append(out, line)
-		words := fields(line)
+		words := splitQuoted(line)
 		if i == 0 || len(words) == 0 {
 			continue
 		}
@@ -76,9 +76,9 @@ func playScene(t *testing.T, text string) string {
 			}
 			sc = newScene(t, words)
 		case ">":
-			sc.peer(words[1:])
+			sc.runPeerLine(words[1:])
 		case "!":
-			sc.call(words[1:])
+			sc.runCallLine(words[1:])
 		default:
 			continue // prose
 		}
@@ -89,60 +89,60 @@ func playScene(t *testing.T, text string) string {
 }
 
 type scene struct {
-	t      *testing.T
-	c      *Conn
-	wire   *memoryWire
-	remote *scenePeer
-	budget *Budget
-	others int64 // bytes that other connections have in the budget's queues
+	t                *testing.T
+	conn             *Conn
+	wire             *memoryTransport
+	remote           *scenePeer
+	budget           *Budget
+	otherQueuedBytes int64 // bytes that other connections have in the budget's queues
 
-	raw, unserved bool // the peer has said nothing; Serve has not been called
+	skipHandshake, skipServe bool // the peer has said nothing; Serve has not been called
 
-	mu       sync.Mutex
-	began    time.Time // the line
-	remarks  []remark
-	users    map[uint32]*user
-	counters map[string]int64
+	mu        sync.Mutex
+	lineStart time.Time // the line
+	output    []outputLine
+	drivers   map[uint32]*streamDriver
+	counters  map[string]int64
 }
 
 // remark is a line that comes out.
-type remark struct {
+type outputLine struct {
 	after  time.Duration
 	stream uint32
 	text   string
 }
 
 func newScene(t *testing.T, words []string) *scene {
-	sc := &scene{t: t, budget: NewBudget(1 << 30), began: time.Now(), users: map[uint32]*user{}, counters: map[string]int64{}}
+	sc := &scene{t: t, budget: NewBudget(1 << 30), lineStart: time.Now(), drivers: map[uint32]*streamDriver{}, counters: map[string]int64{}}
 	sc.remote = newScenePeer(sc)
-	sc.wire = newMemoryWire(sc.remote.receive, func(what string) { sc.note(0, "< %s", what) })
-	o := Options{Budget: sc.budget, Logger: slog.New(slog.DiscardHandler), OnGoAway: func(*Conn) { sc.note(0, "= no new streams") }}
+	sc.wire = newMemoryTransport(sc.remote.receive, func(event string) { sc.recordf(0, "< %s", event) })
+	o := Options{Budget: sc.budget, Logger: slog.New(slog.DiscardHandler), OnGoAway: func(*Conn) { sc.recordf(0, "= no new streams") }}
 	for _, w := range words[1:] {
-		sc.option(&o, w)
+		sc.applyOption(&o, w)
 	}
 	if words[0] == "server" {
-		sc.c = NewServer(sc.wire, o, sc.handle)
+		sc.conn = NewServer(sc.wire, o, sc.handle)
 	} else {
-		sc.c = NewClient(sc.wire, o)
+		sc.conn = NewClient(sc.wire, o)
 	}
-	if sc.unserved {
+	if sc.skipServe {
 		return sc
 	}
 	go sc.serve()
 	synctest.Wait()
-	if !sc.raw {
+	if !sc.skipHandshake {
 		if words[0] == "server" {
-			sc.peer([]string{"PREFACE"})
+			sc.runPeerLine([]string{"PREFACE"})
 		}
-		sc.peer([]string{"SETTINGS", ";", "ACK"})
+		sc.runPeerLine([]string{"SETTINGS", ";", "ACK"})
 		sc.outcome() // away with the greeting
 	}
 	return sc
 }
 
-func (sc *scene) serve() { sc.note(0, "= Serve: %s", errorText(sc.c.Serve())) }
+func (sc *scene) serve() { sc.recordf(0, "= Serve: %s", formatError(sc.conn.Serve())) }
 
-func (sc *scene) option(o *Options, word string) {
+func (sc *scene) applyOption(o *Options, word string) {
 	name, value, _ := strings.Cut(word, "=")
 	sizes := map[string]*uint32{
 		"streams": &o.MaxConcurrentStreams, "peer-streams": &o.PeerMaxStreams, "window": &o.InitialWindow, "max-window": &o.MaxWindow,
@@ -156,27 +156,27 @@ func (sc *scene) option(o *Options, word string) {
 		"keepalive": &o.KeepaliveInterval, "idle": &o.IdleTimeout, "age": &o.MaxAge, "rtt": &sc.wire.rtt,
 	}
 	switches := map[string]*bool{
-		"raw": &sc.raw, "unserved": &sc.unserved, "bulk": &sc.wire.bulk, "half-close": &sc.wire.halfCloses, "connect-protocol": &o.EnableConnectProtocol,
+		"raw": &sc.skipHandshake, "unserved": &sc.skipServe, "bulk": &sc.wire.bulk, "half-close": &sc.wire.supportsHalfClose, "connect-protocol": &o.EnableConnectProtocol,
 	}
 	switch {
 	case sizes[name] != nil:
-		*sizes[name] = uint32(sc.number(value))
+		*sizes[name] = uint32(sc.parseInt(value))
 	case limits[name] != nil:
-		*limits[name] = sc.number(value)
+		*limits[name] = sc.parseInt(value)
 	case times[name] != nil:
-		*times[name] = sc.duration(value)
+		*times[name] = sc.parseDuration(value)
 	case switches[name] != nil:
 		*switches[name] = true
 	case name == "budget":
-		sc.budget.SetLimit(int64(sc.number(value)))
+		sc.budget.SetLimit(int64(sc.parseInt(value)))
 	case name == "overloaded":
-		o.Overloaded = func() bool { sc.note(0, "= asked whether to refuse"); return value == "refuse" }
+		o.Overloaded = func() bool { sc.recordf(0, "= asked whether to refuse"); return value == "refuse" }
 	default:
 		sc.t.Fatal("unknown option ", word)
 	}
 }
 
-func (sc *scene) number(word string) int {
+func (sc *scene) parseInt(word string) int {
 	n, err := strconv.Atoi(word)
 	if err != nil {
 		sc.t.Error(err)
@@ -184,7 +184,7 @@ func (sc *scene) number(word string) int {
 	return n
 }
 
-func (sc *scene) duration(word string) time.Duration {
+func (sc *scene) parseDuration(word string) time.Duration {
 	d, err := time.ParseDuration(word)
 	if err != nil {
 		sc.t.Error(err)
@@ -192,32 +192,32 @@ func (sc *scene) duration(word string) time.Duration {
 	return d
 }
 
-func (sc *scene) note(stream uint32, format string, args ...any) {
+func (sc *scene) recordf(stream uint32, format string, args ...any) {
 	sc.mu.Lock()
 	defer sc.mu.Unlock()
-	sc.remarks = append(sc.remarks, remark{time.Since(sc.began), stream, strings.TrimSpace(fmt.Sprintf(format, args...))})
+	sc.output = append(sc.output, outputLine{time.Since(sc.lineStart), stream, strings.TrimSpace(fmt.Sprintf(format, args...))})
 }
 
 // outcome returns what has come of a line. What runs side by side is put into an order: frames by stream, those of the connection last.
 func (sc *scene) outcome() (lines []string) {
 	synctest.Wait()
 	sc.mu.Lock()
-	remarks := sc.remarks
-	sc.remarks, sc.began = nil, time.Now()
+	pending := sc.output
+	sc.output, sc.lineStart = nil, time.Now()
 	sc.mu.Unlock()
-	slices.SortStableFunc(remarks, func(a, b remark) int {
+	slices.SortStableFunc(pending, func(a, b outputLine) int {
 		order := cmp.Or(cmp.Compare(a.after, b.after), cmp.Compare(a.text[0], b.text[0]), cmp.Compare(a.stream-1, b.stream-1))
 		if order == 0 && a.text[0] == '=' {
 			return cmp.Compare(a.text, b.text)
 		}
 		return order
 	})
-	for len(remarks) > 0 {
-		r, n := remarks[0], 1
-		for n < len(remarks) && remarks[n] == r {
+	for len(pending) > 0 {
+		r, n := pending[0], 1
+		for n < len(pending) && pending[n] == r {
 			n++
 		}
-		remarks = remarks[n:]
+		pending = pending[n:]
 		if n > 1 {
 			r.text += fmt.Sprintf(" (%d times)", n)
 		}
@@ -233,13 +233,13 @@ func (sc *scene) outcome() (lines []string) {
 }
 
 func (sc *scene) changedCounters() (changed string) {
-	b, stats := sc.budget, sc.c.Stats()
+	b, stats := sc.budget, sc.conn.Stats()
 	for _, c := range []struct {
 		name string
 		n    int64
 	}{
-		{"streams", int64(sc.c.ActiveStreams())}, {"tunnels", b.tunnels.Load()}, {"queued", b.Queued() - sc.others}, {"held", b.Held()}, {"grown", b.Grown()},
-		{"refused", stats.Refused}, {"resets", stats.ResetsSent}, {"left", stats.Left},
+		{"streams", int64(sc.conn.ActiveStreams())}, {"tunnels", b.tunnelCount.Load()}, {"queued", b.Queued() - sc.otherQueuedBytes}, {"held", b.Held()}, {"grown", b.Grown()},
+		{"refused", stats.Refused}, {"resets", stats.ResetsSent}, {"left", stats.OpenAtClose},
 	} {
 		if sc.counters[c.name] != c.n {
 			sc.counters[c.name] = c.n
@@ -251,36 +251,36 @@ func (sc *scene) changedCounters() (changed string) {
 
 // finish ends the connection, and sees that nothing of it is left.
 func (sc *scene) finish() {
-	sc.c.Close(nil)
+	sc.conn.Close(nil)
 	synctest.Wait()
 	sc.mu.Lock()
-	users := sc.users
+	users := sc.drivers
 	sc.mu.Unlock()
 	for _, u := range users {
-		u.leave()
+		u.release()
 	}
 	time.Sleep(time.Minute)
 	synctest.Wait()
 	select {
-	case <-sc.c.Done():
+	case <-sc.conn.Done():
 	default:
 		sc.t.Error("the connection is not done")
 	}
 	sc.changedCounters()
-	sc.c.mu.Lock()
-	sc.counters["handlers"], sc.counters["known streams"] = int64(sc.c.handlers), int64(len(sc.c.streams))
-	sc.c.mu.Unlock()
-	sc.c.out.mu.Lock()
-	sc.counters["waiting writers"] = int64(sc.c.out.waiting + sc.c.out.share.waiting)
-	sc.c.out.mu.Unlock()
+	sc.conn.mu.Lock()
+	sc.counters["handlers"], sc.counters["known streams"] = int64(sc.conn.runningHandlers), int64(len(sc.conn.streams))
+	sc.conn.mu.Unlock()
+	sc.conn.out.mu.Lock()
+	sc.counters["waiting writers"] = int64(sc.conn.out.dataWaiters + sc.conn.out.share.waiters)
+	sc.conn.out.mu.Unlock()
 	for _, name := range []string{"streams", "tunnels", "queued", "held", "grown", "handlers", "known streams", "waiting writers"} {
 		if n := sc.counters[name]; n != 0 {
 			sc.t.Errorf("%s: %d at the end", name, n)
 		}
 	}
-	sc.wire.change(func(w *memoryWire) {
-		if s := sc.c.Stats(); !w.closed || s.BytesRead != w.read && !w.halfCloses || s.BytesWritten != w.written { // what is thrown away after the end does not count
-			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.read, w.written, s)
+	sc.wire.update(func(w *memoryTransport) {
+		if s := sc.conn.Stats(); !w.closed || s.BytesRead != w.bytesRead && !w.supportsHalfClose || s.BytesWritten != w.bytesWritten { // what is thrown away after the end does not count
+			sc.t.Errorf("closed %v, %d bytes read, %d written; the connection says %+v", w.closed, w.bytesRead, w.bytesWritten, s)
 		}
 	})
 }

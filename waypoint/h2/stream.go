@@ -17,17 +17,17 @@ import (
 //
 // Small fields stand together, so that all fit into 512 bytes: each request of HTTP/2 allocates two streams, and each idle tunnel keeps one.
 type Stream struct {
-	c  *Conn
-	id uint32 // a client's is 0 until the request head is written
+	conn *Conn
+	id   uint32 // a client's is 0 until the request head is written
 
-	closed atomic.Uint32 // closedRecv, closedSend, closedReset
+	closeFlags atomic.Uint32 // closedRecv, closedSend, closedReset
 
-	heard atomic.Uint32 // DATA frames that have come, by which this side knows that the peer has said something; it may wrap
+	dataFramesReceived atomic.Uint32 // DATA frames that have come, by which this side knows that the peer has said something; it may wrap
 
 	// Fixed once the request head is known.
-	isHead     bool // a client's HEAD: the response has no body
-	isConnect  bool // CONNECT: after 2xx the stream is a tunnel
-	isExtended bool // extended CONNECT
+	isHead            bool // a client's HEAD: the response has no body
+	isConnect         bool // CONNECT: after 2xx the stream is a tunnel
+	isExtendedConnect bool // extended CONNECT
 
 	note any // see SetNote
 
@@ -47,85 +47,85 @@ type recvState struct {
 	mu    sync.Mutex
 	ready sync.Cond
 
-	head    *message.Head      // what ReadHead will give
-	more    []queuedHead       // after head
-	refused *message.Malformed // a server's: ReadHead gives it with the head, which is not whole
+	head        *message.Head           // what ReadHead will give
+	queuedHeads []queuedHead            // after head
+	limitErr    *message.MalformedError // a server's: ReadHead gives it with the head, which is not whole
 
-	data    queue
+	data    chunkQueue
 	trailer header.Fields // empty: none
 	err     *message.ResetError
 
-	onReset    func(*message.ResetError)
-	unreported *message.ResetError // given up before OnReset was called
-	telling    chan struct{}       // closed when onReset, which has been called, has returned; nil: it has not been called
+	onReset         func(*message.ResetError)
+	unreportedReset *message.ResetError // given up before OnReset was called
+	callbackDone    chan struct{}       // closed when onReset, which has been called, has returned; nil: it has not been called
 
-	window window
-	held   int64 // of the budget, for a long head or trailers
+	window    recvWindow
+	heldBytes int64 // of the budget, for a long head or trailers
 
-	park   park
+	park   parkState
 	parked atomic.Bool // park.resume is set
 
-	headEnd  bool // nothing follows head
-	answered bool // a client's: a head has come
-	end      bool // END_STREAM came; with data before it
-	closed   bool // this side does not want to read any more
-	deaf     bool // … and goes on writing: StopReading
+	headEndsStream  bool // nothing follows head
+	responseStarted bool // a client's: a head has come
+	endStream       bool // END_STREAM came; with data before it
+	readClosed      bool // this side does not want to read any more
+	writeStillOpen  bool // … and goes on writing: StopReading
 
 	// Of the connection's reader only.
-	fresh         bool // a server's: the handler has not been started
-	touched       bool // in Conn.touched
-	final         bool // the final head has come
-	tunnel        bool // nothing but DATA may come
-	bodiless      bool // a client's: the answer is one to HEAD, 204 or 304
-	informational uint16
-	fill          *chunk
-	length        int64 // content-length; -1: unknown
-	body          int64 // bytes that came
+	needsHandler       bool // a server's: the handler has not been started
+	wakePending        bool // in Conn.touched
+	finalHeadersSeen   bool // the final head has come
+	isTunnel           bool // nothing but DATA may come
+	bodiless           bool // a client's: the answer is one to HEAD, 204 or 304
+	informationalCount uint16
+	pendingChunk       *chunk
+	contentLength      int64 // content-length; -1: unknown
+	bodyBytes          int64 // bytes that came
 }
 
 type queuedHead struct {
-	head *message.Head
-	end  bool
+	head      *message.Head
+	endStream bool
 }
 
 // sendState is the sending side; Conn.out.mu guards it.
 type sendState struct {
-	window   int64
-	most     int64  // the largest window: most - window bytes have been sent, and the peer has given no credit for them
-	read     int64  // of these, what the peer has read all the same; see turn
-	said     int64  // … what had been sent when this side last began to answer
-	heard    uint32 // Stream.heard at that time
-	credited bool   // the peer has given credit once
+	window          int64
+	peakWindow      int64  // the largest window: most - window bytes have been sent, and the peer has given no credit for them
+	peerReadBytes   int64  // of these, what the peer has read all the same; see turn
+	sentBeforeReply int64  // … what had been sent when this side last began to answer
+	framesAtReply   uint32 // Stream.heard at that time
+	creditReceived  bool   // the peer has given credit once
 
-	started  bool // the (final) head was written
-	sentData bool // at least one byte of the body was written
-	end      bool
-	inSpace  bool // waits in output.space or output.heads
-	waits    bool // with data, for the peer to take what came before it
-	hasFrame bool
-	lastAt   int32 // where the last frame begins, if lastGen is output.gen
-	lastGen  uint64
-	seen     lastFrame // when AtWork last looked
+	headersSent         bool // the (final) head was written
+	sentData            bool // at least one byte of the body was written
+	endStreamSent       bool
+	waitingForRoom      bool // waits in output.space or output.heads
+	dataBlocked         bool // with data, for the peer to take what came before it
+	frameQueued         bool
+	lastFrameOffset     int32 // where the last frame begins, if lastGen is output.gen
+	lastFrameGeneration uint64
+	frameAtLastCheck    framePosition // when AtWork last looked
 
-	credit sync.Cond // the stream's window opened
-	err    *message.ResetError
+	creditCond sync.Cond // the stream's window opened
+	err        *message.ResetError
 }
 
 var _ message.Stream = (*Stream)(nil)
 
 // heads are reused: the memory of a head that the caller hands to ReadHead goes to a later message.
-var heads = sync.Pool{New: func() any { return new(message.Head) }}
+var headPool = sync.Pool{New: func() any { return new(message.Head) }}
 
 func newStream(c *Conn, id uint32) *Stream {
-	s := &Stream{c: c, id: id}
+	s := &Stream{conn: c, id: id}
 	s.recv.ready.L = &s.recv.mu
-	s.send.credit.L = &c.out.mu
-	s.recv.length = -1
+	s.send.creditCond.L = &c.out.mu
+	s.recv.contentLength = -1
 	return s
 }
 
 // Conn is the connection that carries the stream.
-func (s *Stream) Conn() *Conn { return s.c }
+func (s *Stream) Conn() *Conn { return s.conn }
 
 // SetNote keeps something for whoever has the tunnel that the stream becomes: its Note returns it. It is set before anybody else has the tunnel.
 func (s *Stream) SetNote(v any) { s.note = v }
@@ -142,24 +142,24 @@ func (s *Stream) ReadHead(h *message.Head) (end bool, err error) {
 		switch {
 		case r.err != nil:
 			return false, r.err
-		case r.closed:
+		case r.readClosed:
 			return false, io.ErrClosedPipe
-		case r.end:
+		case r.endStream:
 			return false, io.EOF
 		}
 		r.ready.Wait()
 	}
-	head, end := r.head, r.headEnd
-	r.head, r.headEnd = nil, false
-	if len(r.more) > 0 {
-		r.head, r.headEnd = r.more[0].head, r.more[0].end
-		r.more = append(r.more[:0], r.more[1:]...)
+	head, end := r.head, r.headEndsStream
+	r.head, r.headEndsStream = nil, false
+	if len(r.queuedHeads) > 0 {
+		r.head, r.headEndsStream = r.queuedHeads[0].head, r.queuedHeads[0].endStream
+		r.queuedHeads = append(r.queuedHeads[:0], r.queuedHeads[1:]...)
 	}
 	*h, *head = *head, *h
 	head.Reset()
-	heads.Put(head)
-	if m := r.refused; m != nil {
-		r.refused = nil
+	headPool.Put(head)
+	if m := r.limitErr; m != nil {
+		r.limitErr = nil
 		return end, m
 	}
 	return end, nil
@@ -177,22 +177,22 @@ func (s *Stream) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n := r.data.pop(p)
-	s.took(n)
+	s.returnCreditAndUnlock(n)
 	return n, nil
 }
 
 // took gives the peer credit for n bytes that have been read. Callers hold recv.mu, which it gives back.
-func (s *Stream) took(n int) {
+func (s *Stream) returnCreditAndUnlock(n int) {
 	r := &s.recv
 	credit := uint32(0)
-	if !r.end && r.err == nil {
-		credit = r.window.taken(r.data.n, s.c)
+	if !r.endStream && r.err == nil {
+		credit = r.window.creditAfterRead(r.data.size, s.conn)
 	}
 	r.mu.Unlock()
-	s.c.opts.Budget.queue(-int64(n))
+	s.conn.opts.Budget.addQueued(-int64(n))
 	if credit > 0 {
-		s.c.windowUpdate(s.id, credit)
-		s.c.measure()
+		s.conn.sendWindowUpdate(s.id, credit)
+		s.conn.maybeProbeRTT()
 	}
 }
 
@@ -204,12 +204,12 @@ func (s *Stream) ReadBlock(limit int64) (message.Block, error) {
 		r.mu.Unlock()
 		return nil, err
 	}
-	b := r.data.take(limit)
+	b := r.data.popChunk(limit)
 	if b == nil {
 		r.mu.Unlock()
 		return nil, nil //nolint:nilnil // as the interface says
 	}
-	s.took(b.len())
+	s.returnCreditAndUnlock(b.len())
 	return b, nil
 }
 
@@ -223,13 +223,13 @@ func (s *Stream) Await() error {
 
 func (s *Stream) awaitData() error {
 	r := &s.recv
-	for r.data.n == 0 {
+	for r.data.size == 0 {
 		switch {
-		case r.closed:
+		case r.readClosed:
 			return io.ErrClosedPipe
 		case r.err != nil:
 			return r.err
-		case r.end:
+		case r.endStream:
 			return io.EOF
 		}
 		r.ready.Wait()
@@ -241,7 +241,7 @@ func (s *Stream) awaitData() error {
 func (s *Stream) Buffered() (n int, complete bool) {
 	s.recv.mu.Lock()
 	defer s.recv.mu.Unlock()
-	return s.recv.data.n, s.recv.end
+	return s.recv.data.size, s.recv.endStream
 }
 
 // Trailer implements [message.Stream].
@@ -258,13 +258,13 @@ func (s *Stream) Trailer() *header.Fields {
 func (s *Stream) OnReset(f func(*message.ResetError)) {
 	s.recv.mu.Lock()
 	s.recv.onReset = f
-	missed, telling := s.recv.unreported, s.recv.telling
+	missed, callbackDone := s.recv.unreportedReset, s.recv.callbackDone
 	if f != nil {
-		s.recv.unreported = nil
+		s.recv.unreportedReset = nil
 	}
 	s.recv.mu.Unlock()
-	if f == nil && telling != nil {
-		<-telling
+	if f == nil && callbackDone != nil {
+		<-callbackDone
 	}
 	if f != nil && missed != nil {
 		f(missed)
@@ -272,42 +272,42 @@ func (s *Stream) OnReset(f func(*message.ResetError)) {
 }
 
 // notSent is why a head has not gone out: whoever wanted to send a request may try another connection.
-func notSent(why error) error {
-	return &message.ResetError{Code: message.RefusedStream, Lost: true, Cause: why}
+func notSentError(cause error) error {
+	return &message.ResetError{Code: message.RefusedStream, ConnLost: true, Cause: cause}
 }
 
-var errAfterEnd = errors.New("h2: write after the end of the stream")
+var errWriteAfterEnd = errors.New("h2: write after the end of the stream")
 
 // mayWrite waits until the stream may append a frame. Callers hold out.mu.
-func (s *Stream) mayWrite(data bool) error {
-	o, w := &s.c.out, &s.send
+func (s *Stream) waitWritable(data bool) error {
+	o, w := &s.conn.out, &s.send
 	for {
 		switch {
 		case w.err != nil:
 			return w.err
-		case w.end:
-			return errAfterEnd
-		case data && !w.started:
+		case w.endStreamSent:
+			return errWriteAfterEnd
+		case data && !w.headersSent:
 			return errors.New("h2: body written before headers")
 		case data && w.window <= 0:
-			o.passOn()
-			w.waits = true
-			w.credit.Wait()
-			w.waits = false
-		case !data && !o.room() && (o.closing || o.err != nil): // nobody makes room any more
-			return notSent(errEndedFirst)
-		case !data && !o.room():
-			w.inSpace = true
-			o.heads.Wait() // not in space: those may be waiting for window, which a head does not need
-			w.inSpace = false
-		case data && (!o.room() || o.window <= 0):
-			w.inSpace, w.waits = true, true
-			o.wait()
-			w.inSpace, w.waits = false, false
-		case data && s.allowance() <= 0:
-			w.waits = true
-			s.awaitShare()
-			w.waits = false
+			o.wakeNextWaiter()
+			w.dataBlocked = true
+			w.creditCond.Wait()
+			w.dataBlocked = false
+		case !data && !o.hasRoom() && (o.closing || o.err != nil): // nobody makes room any more
+			return notSentError(errClosedBeforeSend)
+		case !data && !o.hasRoom():
+			w.waitingForRoom = true
+			o.headersCond.Wait() // not in space: those may be waiting for window, which a head does not need
+			w.waitingForRoom = false
+		case data && (!o.hasRoom() || o.window <= 0):
+			w.waitingForRoom, w.dataBlocked = true, true
+			o.waitForRoom()
+			w.waitingForRoom, w.dataBlocked = false, false
+		case data && s.sendAllowance() <= 0:
+			w.dataBlocked = true
+			s.waitForShare()
+			w.dataBlocked = false
 		default:
 			return nil
 		}
@@ -315,12 +315,12 @@ func (s *Stream) mayWrite(data bool) error {
 }
 
 // pieces are bytes that go out one after the other.
-type pieces [3][]byte
+type payloadParts [3][]byte
 
-func (p *pieces) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
+func (p *payloadParts) len() int { return len(p[0]) + len(p[1]) + len(p[2]) }
 
 // appendTo appends the first n bytes to b, and takes them out.
-func (p *pieces) appendTo(b []byte, n int) []byte {
+func (p *payloadParts) appendTo(b []byte, n int) []byte {
 	for i := 0; n > 0; i++ {
 		if k := min(n, len(p[i])); k > 0 {
 			b = append(b, p[i][:k]...)
@@ -332,30 +332,30 @@ func (p *pieces) appendTo(b []byte, n int) []byte {
 }
 
 // Write implements [message.Stream].
-func (s *Stream) Write(p []byte) (int, error) { return s.write(&pieces{p}) }
+func (s *Stream) Write(p []byte) (int, error) { return s.write(&payloadParts{p}) }
 
-func (s *Stream) write(p *pieces) (n int, err error) {
-	o := &s.c.out
+func (s *Stream) write(p *payloadParts) (n int, err error) {
+	o := &s.conn.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.passOn()
-	s.turn()
-	s.c.fitWindows()
+	defer o.wakeNextWaiter()
+	s.inferPeerReads()
+	s.conn.announceInitialWindow()
 	for left := p.len(); left > 0; {
-		if err := s.mayWrite(true); err != nil {
+		if err := s.waitWritable(true); err != nil {
 			return n, err
 		}
-		k := min(int64(left), s.send.window, s.allowance(), int64(min(o.peerMaxFrame, largestData)))
-		b := s.frame(int(k), frameData, 0)
+		k := min(int64(left), s.send.window, s.sendAllowance(), int64(min(o.peerMaxFrame, maxSendDataSize)))
+		b := s.beginFrame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
 		s.send.sentData = s.send.sentData || k > 0
 		o.window -= k
 		n += int(k)
-		if left -= int(k); left == 0 || k >= dribble {
+		if left -= int(k); left == 0 || k >= minEarningFrameSize {
 			o.dataFrames.Add(1)
 		}
-		o.dirty()
+		o.wakeWriter()
 	}
 	return n, nil
 }
@@ -365,66 +365,66 @@ func (s *Stream) write(p *pieces) (n int, err error) {
 func (s *Stream) WriteBlock(b message.Block) error { return s.writeBlock(nil, b, nil) }
 
 func (s *Stream) writeBlock(before []byte, b message.Block, after []byte) error {
-	placed, err := s.place(before, b, after)
+	placed, err := s.tryQueueBlock(before, b, after)
 	if placed {
 		return nil
 	}
 	if err == nil {
-		_, err = s.write(&pieces{before, b.Bytes(), after})
+		_, err = s.write(&payloadParts{before, b.Bytes(), after})
 	}
 	b.Free()
 	return err
 }
 
 // place puts a block into the output, and what goes before and after it into the same frame, if it is one that fits there.
-func (s *Stream) place(before []byte, b message.Block, after []byte) (placed bool, err error) {
-	o := &s.c.out
+func (s *Stream) tryQueueBlock(before []byte, b message.Block, after []byte) (placed bool, err error) {
+	o := &s.conn.out
 	k, ok := b.(*chunk)
-	if !ok || o.bulk == nil || k.len() < blockSize {
+	if !ok || o.bulk == nil || k.len() < minBlockSize {
 		return false, nil
 	}
 	n := int64(len(before) + k.len() + len(after))
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.passOn()
-	s.turn()
-	s.c.fitWindows()
-	if err := s.mayWrite(true); err != nil {
+	defer o.wakeNextWaiter()
+	s.inferPeerReads()
+	s.conn.announceInitialWindow()
+	if err := s.waitWritable(true); err != nil {
 		return false, err
 	}
-	if n > s.send.window || n > s.allowance() || n > int64(o.peerMaxFrame) {
+	if n > s.send.window || n > s.sendAllowance() || n > int64(o.peerMaxFrame) {
 		return false, nil
 	}
-	h := s.frame(len(before)+len(after), frameData, 0)
-	putFrameLength(h.b[s.send.lastAt:], int(n))
+	h := s.beginFrame(len(before)+len(after), frameData, 0)
+	putFrameLength(h.b[s.send.lastFrameOffset:], int(n))
 	h.b = append(h.b, before...)
-	o.place(k)
+	o.queueBlock(k)
 	h.b = append(h.b, after...)
 	s.send.window -= n
 	s.send.sentData = true
 	o.window -= n
 	o.dataFrames.Add(1)
-	o.dirty()
+	o.wakeWriter()
 	return true, nil
 }
 
 // usualBlock is what most header blocks fit into; room for as much is made before one is encoded.
-const usualBlock = 512
+const typicalHeaderBlockSize = 512
 
 // frame appends a frame's header and remembers where it is. Callers hold out.mu.
-func (s *Stream) frame(length int, typ frameType, flags uint8) *outputBuffer {
-	o, w := &s.c.out, &s.send
-	o.reserve(frameHeaderLen + max(length, usualBlock))
-	b := o.pending()
-	w.lastAt, w.lastGen, w.hasFrame = int32(len(b.b)), o.gen, true
+func (s *Stream) beginFrame(length int, typ frameType, flags uint8) *outputBuffer {
+	o, w := &s.conn.out, &s.send
+	o.reserve(frameHeaderLen + max(length, typicalHeaderBlockSize))
+	b := o.pendingBuffer()
+	w.lastFrameOffset, w.lastFrameGeneration, w.frameQueued = int32(len(b.b)), o.bufGeneration, true
 	b.b = appendFrameHeader(b.b, length, typ, flags, s.id)
 	return b
 }
 
 // Flush implements [message.Stream]. Nothing is held back: the writer has been woken already.
 func (s *Stream) Flush() error {
-	s.c.out.mu.Lock()
-	defer s.c.out.mu.Unlock()
+	s.conn.out.mu.Lock()
+	defer s.conn.out.mu.Unlock()
 	if s.send.err != nil {
 		return s.send.err
 	}
@@ -442,70 +442,70 @@ func (s *Stream) WriteHead(h *message.Head, end bool) error {
 		return err
 	}
 	if both {
-		s.c.unlinked(s)
+		s.conn.finishStream(s)
 	}
 	return nil
 }
 
 func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
-	o := &s.c.out
+	o := &s.conn.out
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.passOn()
-	if s.send.started {
+	defer o.wakeNextWaiter()
+	if s.send.headersSent {
 		return false, errors.New("h2: headers written twice")
 	}
-	if err := s.mayWrite(false); err != nil {
+	if err := s.waitWritable(false); err != nil {
 		return false, err
 	}
-	s.c.fitWindows()
-	if s.c.client {
-		if h.Upgrade != "" && !o.peerConnect {
+	s.conn.announceInitialWindow()
+	if s.conn.isClient {
+		if h.Upgrade != "" && !o.peerExtendedConnect {
 			return false, errors.New("h2: server does not support extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
 		}
 		s.isHead = h.Method == "HEAD"
 		s.isConnect = h.Method == "CONNECT" || h.Upgrade != ""
-		s.isExtended = h.Upgrade != ""
-		if err := s.c.register(s); err != nil {
+		s.isExtendedConnect = h.Upgrade != ""
+		if err := s.conn.assignStreamID(s); err != nil {
 			return false, err
 		}
-		s.send.started = true
+		s.send.headersSent = true
 	} else {
-		s.send.started = !h.Informational()
+		s.send.headersSent = !h.IsInformational()
 	}
-	s.block(end, func() {
+	s.writeHeaderBlock(end, func() {
 		switch {
-		case s.c.client:
-			o.enc.request(h)
-		case s.isExtended && h.Status == 101:
+		case s.conn.isClient:
+			o.enc.writeRequest(h)
+		case s.isExtendedConnect && h.Status == 101:
 			granted := *h
 			granted.Status = 200
-			o.enc.response(&granted, true)
+			o.enc.writeResponse(&granted, true)
 		default:
-			o.enc.response(h, s.isConnect)
+			o.enc.writeResponse(h, s.isConnect)
 		}
 	})
-	return end && s.ended(closedSend), nil
+	return end && s.markHalfClosed(closedSend), nil
 }
 
 // block appends HEADERS, and CONTINUATION if the block is longer than the peer's frames. Callers hold out.mu.
-func (s *Stream) block(end bool, encode func()) {
-	o := &s.c.out
+func (s *Stream) writeHeaderBlock(end bool, encode func()) {
+	o := &s.conn.out
 	flags := uint8(flagEndHeaders)
 	if end {
 		flags |= flagEndStream
-		s.send.end = true
+		s.send.endStreamSent = true
 	}
-	b := s.frame(0, frameHeaders, flags)
-	at := int(s.send.lastAt)
+	b := s.beginFrame(0, frameHeaders, flags)
+	at := int(s.send.lastFrameOffset)
 	encode()
-	endBlock(b, at, s.id, o.peerMaxFrame)
+	finishHeaderBlock(b, at, s.id, o.peerMaxFrame)
 	o.dataFrames.Add(1)
-	o.dirty()
+	o.wakeWriter()
 }
 
 // endBlock puts the length into the HEADERS frame at b[at:], and cuts it into frames if it is too long for one.
-func endBlock(b *outputBuffer, at int, id uint32, maxFrame int) {
+func finishHeaderBlock(b *outputBuffer, at int, id uint32, maxFrame int) {
 	length := len(b.b) - at - frameHeaderLen
 	if length <= maxFrame {
 		putFrameLength(b.b[at:], length)
@@ -530,39 +530,39 @@ func endBlock(b *outputBuffer, at int, id uint32, maxFrame int) {
 func (s *Stream) CloseWrite(trailer *header.Fields) error {
 	both, err := s.closeWrite(trailer)
 	if both {
-		s.c.unlinked(s)
+		s.conn.finishStream(s)
 	}
 	return err
 }
 
 func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
-	o, w := &s.c.out, &s.send
+	o, w := &s.conn.out, &s.send
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	defer o.passOn()
+	defer o.wakeNextWaiter()
 	if w.err != nil {
 		return false, w.err
 	}
-	if w.end {
-		return false, errAfterEnd
+	if w.endStreamSent {
+		return false, errWriteAfterEnd
 	}
-	if !w.started {
+	if !w.headersSent {
 		return false, errors.New("h2: stream ended before headers were written")
 	}
 	switch {
 	case trailer != nil && trailer.Len() > 0:
-		s.block(true, func() { o.enc.fields(trailer, true) })
-	case w.hasFrame && w.lastGen == o.gen && o.buf != nil:
-		o.buf.b[w.lastAt+4] |= flagEndStream // the last frame is still here: no need for an empty one
-		w.end = true
+		s.writeHeaderBlock(true, func() { o.enc.writeFields(trailer, true) })
+	case w.frameQueued && w.lastFrameGeneration == o.bufGeneration && o.buf != nil:
+		o.buf.b[w.lastFrameOffset+4] |= flagEndStream // the last frame is still here: no need for an empty one
+		w.endStreamSent = true
 	default:
-		s.frame(0, frameData, flagEndStream)
-		w.end = true
-		o.dirty()
+		s.beginFrame(0, frameData, flagEndStream)
+		w.endStreamSent = true
+		o.wakeWriter()
 	}
-	w.credit.Broadcast() // a Write that was waiting fails now
-	if w.inSpace {
-		o.space.Broadcast()
+	w.creditCond.Broadcast() // a Write that was waiting fails now
+	if w.waitingForRoom {
+		o.dataCond.Broadcast()
 	}
-	return s.ended(closedSend), nil
+	return s.markHalfClosed(closedSend), nil
 }

@@ -19,7 +19,7 @@ func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) err
 	if b != nil {
 		return t.writeBlock(before, b, after)
 	}
-	_, err := t.write(&pieces{before, p, after})
+	_, err := t.write(&payloadParts{before, p, after})
 	return err
 }
 
@@ -27,13 +27,15 @@ func (t tunnel) WriteFramed(before, p []byte, b message.Block, after []byte) err
 func (t tunnel) CloseWrite() error { return t.Stream.CloseWrite(nil) }
 
 // RoundTrip implements [Timed]: the peer inside the tunnel is as far away as its end, or farther.
-func (t tunnel) RoundTrip() time.Duration { return t.c.roundTrip(int64(time.Since(t.c.began))) }
+func (t tunnel) RoundTrip() time.Duration {
+	return t.conn.currentRTT(int64(time.Since(t.conn.startTime)))
+}
 
 // Grown is how much of [Options.Budget] the tunnel's window has, in bytes. The peer may send so much at any time, so that only the tunnel's end gives it back.
 func (t tunnel) Grown() int64 {
 	t.recv.mu.Lock()
 	defer t.recv.mu.Unlock()
-	return beyond(t.recv.window.size, t.recv.window.base)
+	return windowGrowth(t.recv.window.size, t.recv.window.initialSize)
 }
 
 // Note returns what [Stream.SetNote] has kept.
@@ -45,15 +47,15 @@ func (t tunnel) AwaitFor(d time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var timer *time.Timer
-	over := false
-	for r.data.n == 0 && !r.end && r.err == nil && !r.closed {
-		if over || d <= 0 {
+	timedOut := false
+	for r.data.size == 0 && !r.endStream && r.err == nil && !r.readClosed {
+		if timedOut || d <= 0 {
 			return false
 		}
 		if timer == nil {
 			timer = time.AfterFunc(d, func() {
 				r.mu.Lock()
-				over = true
+				timedOut = true
 				r.mu.Unlock()
 				r.ready.Broadcast()
 			})
@@ -70,52 +72,52 @@ func (t tunnel) Readable() bool {
 	r := &t.recv
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.data.n > 0 || r.end || r.err != nil || r.closed
+	return r.data.size > 0 || r.endStream || r.err != nil || r.readClosed
 }
 
 // StopReading implements [message.ReadStopper].
 func (s *Stream) StopReading() bool {
 	r := &s.recv
 	r.mu.Lock()
-	if !r.closed {
-		r.closed, r.deaf = true, true
+	if !r.readClosed {
+		r.readClosed, r.writeStillOpen = true, true
 	}
-	unread := r.data.drop()
+	unread := r.data.discardAll()
 	r.mu.Unlock()
-	s.c.opts.Budget.queue(-int64(unread))
-	s.wake()
+	s.conn.opts.Budget.addQueued(-int64(unread))
+	s.wakeReader()
 	return true
 }
 
 // linger is how long the peer may take to end its side of a tunnel that this side has closed. A peer that leaves it open
 // would otherwise hold one of the connection's streams for ever, as ztunnel does when its client has gone in silence. Linux
 // gives an orphaned TCP connection longer (60 s), but there it costs no one else a stream.
-const linger = time.Second
+const tunnelLingerTimeout = time.Second
 
 // Close ends both directions. The peer sees the end after everything that was written. If it goes on sending, or does not end
 // its side within a second, it is reset as in TCP; but what it sent and nobody reads does not cost it the bytes that it was sent.
 func (t tunnel) Close() error {
 	r := &t.recv
 	r.mu.Lock()
-	again := r.closed && !r.deaf
-	r.closed, r.deaf = true, false
-	unread := r.data.drop()
+	alreadyClosed := r.readClosed && !r.writeStillOpen
+	r.readClosed, r.writeStillOpen = true, false
+	unread := r.data.discardAll()
 	r.ready.Broadcast()
 	r.mu.Unlock()
-	t.c.opts.Budget.queue(-int64(unread))
-	if again {
+	t.conn.opts.Budget.addQueued(-int64(unread))
+	if alreadyClosed {
 		return nil
 	}
 	err := t.CloseWrite()
-	if errors.Is(err, errAfterEnd) {
+	if errors.Is(err, errWriteAfterEnd) {
 		err = nil
 	}
 	switch {
-	case t.closed.Load()&closedBoth == closedBoth:
+	case t.closeFlags.Load()&closedBoth == closedBoth:
 	case unread > 0:
 		t.Reset(message.NoError) // "stop sending" (RFC 9113, 8.1); another code may make the peer throw away what was written
 	default:
-		time.AfterFunc(linger, func() { t.Reset(message.Cancel) })
+		time.AfterFunc(tunnelLingerTimeout, func() { t.Reset(message.Cancel) })
 	}
 	return err
 }

@@ -12,12 +12,12 @@ import (
 //
 // Any number of streams may be served at once; Workers bounds only how many goroutines wait for the next one. It may be shared by
 // all connections of a process. The zero value is ready, a nil *Workers starts a goroutine for each stream.
-type Workers struct {
-	mu     sync.Mutex
-	idle   []chan job // who became idle last is taken first, so that no more stacks stay grown than are of use
-	spare  int        // fewest idle since the last trim
-	timer  bool       // trim is due
-	closed bool
+type WorkerPool struct {
+	mu            sync.Mutex
+	idle          []chan handlerJob // who became idle last is taken first, so that no more stacks stay grown than are of use
+	minIdle       int               // fewest idle since the last trim
+	trimScheduled bool              // trim is due
+	closed        bool
 }
 
 const (
@@ -28,15 +28,15 @@ const (
 )
 
 // job is a stream's handler, or what goes on after it parked.
-type job struct {
-	s      *Stream
+type handlerJob struct {
+	stream *Stream
 	resume func() // nil: the handler
 }
 
-func (j job) run() { j.s.c.run(j.s, j.resume) }
+func (j handlerJob) run() { j.stream.conn.runHandler(j.stream, j.resume) }
 
 // start runs j in a goroutine, and does not wait.
-func (w *Workers) start(j job) {
+func (w *WorkerPool) start(j handlerJob) {
 	if w == nil {
 		go j.run()
 		return
@@ -45,56 +45,56 @@ func (w *Workers) start(j job) {
 	n := len(w.idle) - 1
 	if n < 0 {
 		w.mu.Unlock()
-		go w.work(j)
+		go w.runWorker(j)
 		return
 	}
 	next := w.idle[n]
 	w.idle[n] = nil
 	w.idle = w.idle[:n]
-	w.spare = min(w.spare, n)
+	w.minIdle = min(w.minIdle, n)
 	w.mu.Unlock()
 	next <- j
 }
 
-func (w *Workers) work(j job) {
-	self := make(chan job, 1)
+func (w *WorkerPool) runWorker(j handlerJob) {
+	self := make(chan handlerJob, 1)
 	for ok := true; ok; j, ok = <-self {
 		j.run()
-		j = job{} // nothing of the stream is held while waiting
+		j = handlerJob{} // nothing of the stream is held while waiting
 		w.mu.Lock()
 		if w.closed || len(w.idle) >= maxIdleWorkers {
 			w.mu.Unlock()
 			return
 		}
 		w.idle = append(w.idle, self)
-		if !w.timer {
-			w.timer, w.spare = true, 0
-			time.AfterFunc(trimInterval, w.trim)
+		if !w.trimScheduled {
+			w.trimScheduled, w.minIdle = true, 0
+			time.AfterFunc(trimInterval, w.trimIdle)
 		}
 		w.mu.Unlock()
 	}
 }
 
 // trim ends the workers that were of no use since the last trim, the longest idle, and comes again while there are others.
-func (w *Workers) trim() {
+func (w *WorkerPool) trimIdle() {
 	w.mu.Lock()
-	n := min(w.spare, len(w.idle))
-	useless := slices.Clone(w.idle[:n])
+	n := min(w.minIdle, len(w.idle))
+	unused := slices.Clone(w.idle[:n])
 	rest := copy(w.idle, w.idle[n:])
 	clear(w.idle[rest:])
 	w.idle = w.idle[:rest]
-	w.spare = rest
-	if w.timer = rest > 0; w.timer {
-		time.AfterFunc(trimInterval, w.trim)
+	w.minIdle = rest
+	if w.trimScheduled = rest > 0; w.trimScheduled {
+		time.AfterFunc(trimInterval, w.trimIdle)
 	}
 	w.mu.Unlock()
-	for _, u := range useless {
+	for _, u := range unused {
 		close(u)
 	}
 }
 
 // Close ends the workers that wait; those at work end after it.
-func (w *Workers) Close() {
+func (w *WorkerPool) Close() {
 	w.mu.Lock()
 	idle := w.idle
 	w.idle, w.closed = nil, true

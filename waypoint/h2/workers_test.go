@@ -10,9 +10,9 @@ import (
 
 // Streams that come one after the other are served by one goroutine; those that come at once by as many as they are; and
 // goroutines that are of no use go.
-func TestWorkers(t *testing.T) {
+func TestWorkerPoolReusesGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w Workers
+		var w WorkerPool
 		idle := func() int {
 			synctest.Wait()
 			w.mu.Lock()
@@ -24,8 +24,8 @@ func TestWorkers(t *testing.T) {
 		c.out.init(nil)
 		serve := func(f func()) {
 			s := newStream(c, 1)
-			s.closed.Store(closedBoth)
-			w.start(job{s: s, resume: f})
+			s.closeFlags.Store(closedBoth)
+			w.start(handlerJob{stream: s, resume: f})
 		}
 		for range 10 {
 			var ran atomic.Bool
@@ -69,21 +69,21 @@ func TestWorkers(t *testing.T) {
 }
 
 // A worker goes when it has been of no use for a whole interval. The one that was idle last is used first, and stays.
-func TestUselessWorkersGo(t *testing.T) {
+func TestUnusedWorkersExit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var w Workers
+		var w WorkerPool
 		defer w.Close()
 		c := newConn(nil, Options{}, false)
 		for i, step := range []struct{ streams, idle int }{{3, 3}, {2, 2}, {1, 1}, {1, 1}, {0, 0}, {2, 2}, {0, 0}} {
 			for range step.streams {
 				s := newStream(c, 1)
-				s.closed.Store(closedBoth)
-				w.start(job{s: s, resume: func() { time.Sleep(time.Millisecond) }})
+				s.closeFlags.Store(closedBoth)
+				w.start(handlerJob{stream: s, resume: func() { time.Sleep(time.Millisecond) }})
 			}
 			time.Sleep(trimInterval + 2*time.Millisecond)
 			w.mu.Lock()
-			if len(w.idle) != step.idle || w.timer != (step.idle > 0) {
-				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle, w.timer)
+			if len(w.idle) != step.idle || w.trimScheduled != (step.idle > 0) {
+				t.Errorf("step %d: %d workers wait, want %d; they are looked after: %v", i, len(w.idle), step.idle, w.trimScheduled)
 			}
 			w.mu.Unlock()
 		}

@@ -20,23 +20,23 @@ import (
 )
 
 // port is an acceptor whose connections are in memory, on a clock that moves only when everybody waits.
-type port struct {
+type testPort struct {
 	*Acceptor
-	t       *testing.T
-	next    chan any // a connection, or the error of Accept
-	closed  chan struct{}
-	once    sync.Once
-	stop    context.CancelFunc
-	served  chan error
-	clients []net.Conn
+	t             *testing.T
+	acceptResults chan any // a connection, or the error of Accept
+	closed        chan struct{}
+	once          sync.Once
+	stop          context.CancelFunc
+	serveErr      chan error
+	clients       []net.Conn
 
-	mu    sync.Mutex
-	heard []string
+	mu     sync.Mutex
+	events []string
 }
 
-func (p *port) Accept() (net.Conn, error) {
+func (p *testPort) Accept() (net.Conn, error) {
 	select {
-	case v := <-p.next:
+	case v := <-p.acceptResults:
 		if err, ok := v.(error); ok {
 			return nil, err
 		}
@@ -46,71 +46,71 @@ func (p *port) Accept() (net.Conn, error) {
 	}
 }
 
-func (p *port) Close() error {
+func (p *testPort) Close() error {
 	p.once.Do(func() { close(p.closed) })
 	return nil
 }
 
-func (p *port) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
+func (p *testPort) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 
 // onPort runs f with an acceptor that grants each CONNECT. Afterwards nothing may be counted any more, and no goroutine be left.
-func onPort(t *testing.T, set func(*port), f func(*port)) {
+func withTestPort(t *testing.T, set func(*testPort), f func(*testPort)) {
 	t.Helper()
-	cfg := serverConfig()
+	cfg := newServerTLSConfig()
 	cfg.SessionTicketsDisabled = true // nobody would read them from the pipe
 	synctest.Test(t, func(t *testing.T) {
-		p := &port{t: t, next: make(chan any), closed: make(chan struct{}), served: make(chan error, 1)}
+		p := &testPort{t: t, acceptResults: make(chan any), closed: make(chan struct{}), serveErr: make(chan error, 1)}
 		p.Acceptor = &Acceptor{
-			TLS: func() (*tls.Config, error) { return cfg, nil }, H2: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
-			Limit: &Limit{Max: 100}, Newcomers: &Newcomers{Max: 100},
+			TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.New(slog.DiscardHandler),
+			Limit: &ConnLimit{Max: 100}, PendingConns: &PendingConnLimiter{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(interface{ AwaitOrPark(h2.Sleeper) bool }).AwaitOrPark(sleeper{})
+				s.Tunnel().(interface{ AwaitOrPark(h2.Parkable) bool }).AwaitOrPark(nopSleeper{})
 			},
 		}
 		set(p)
 		var ctx context.Context
 		ctx, p.stop = context.WithCancel(t.Context())
-		go func() { p.served <- p.Serve(ctx, p) }()
+		go func() { p.serveErr <- p.Serve(ctx, p) }()
 		f(p)
 		p.stop()
 		for _, c := range p.clients {
 			_ = c.Close()
 		}
 		time.Sleep(time.Minute)
-		if err := <-p.served; err != nil {
+		if err := <-p.serveErr; err != nil {
 			t.Error(err)
 		}
-		if n := p.Newcomers; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.open.Load() != 0 || n.count != 0 || len(n.clients) != 0 {
+		if n := p.PendingConns; p.Stats.Active.Load() != 0 || len(p.Conns()) != 0 || p.Limit.open.Load() != 0 || n.count != 0 || len(n.clients) != 0 {
 			t.Errorf("left: %d active, %d known, %d in the limit, %d newcomers of %d clients", p.Stats.Active.Load(), len(p.Conns()), p.Limit.open.Load(), n.count, len(n.clients))
 		}
 	})
 }
 
-type connFrom struct {
+type connWithRemoteIP struct {
 	net.Conn
 	ip string
 }
 
-func (c connFrom) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
+func (c connWithRemoteIP) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.ip), Port: 1} }
 
 // dial is a connection on which nothing has been said.
-func (p *port) dial(ip string) net.Conn {
-	ours, theirs := net.Pipe()
-	p.clients = append(p.clients, theirs)
-	p.next <- connFrom{ours, ip}
+func (p *testPort) dial(ip string) net.Conn {
+	local, remote := net.Pipe()
+	p.clients = append(p.clients, remote)
+	p.acceptResults <- connWithRemoteIP{local, ip}
 	synctest.Wait()
-	return theirs
+	return remote
 }
 
-func (p *port) client() *h2.Conn {
+func (p *testPort) newClient() *h2.Conn {
 	c := h2.NewClient(tls.Client(p.dial("10.0.0.1"), &tls.Config{InsecureSkipVerify: true}), h2.Options{})
 	go func() { _ = c.Serve() }()
 	synctest.Wait()
 	return c
 }
 
-func (p *port) tunnel(c *h2.Conn) (message.Conn, error) {
+func (p *testPort) openTunnel(c *h2.Conn) (message.Conn, error) {
 	defer synctest.Wait()
 	s, err := c.Open()
 	if err != nil {
@@ -119,31 +119,31 @@ func (p *port) tunnel(c *h2.Conn) (message.Conn, error) {
 	return Connect(p.t.Context(), s, "10.0.0.2:80", nil, false)
 }
 
-func (p *port) mustTunnel(c *h2.Conn) message.Conn {
+func (p *testPort) mustOpenTunnel(c *h2.Conn) message.Conn {
 	p.t.Helper()
-	conn, err := p.tunnel(c)
+	conn, err := p.openTunnel(c)
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	return conn
 }
 
-func (p *port) hear(words ...any) {
+func (p *testPort) recordEvent(words ...any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.heard = append(p.heard, fmt.Sprint(words...))
+	p.events = append(p.events, fmt.Sprint(words...))
 }
 
 // wantHeard compares what the acceptor's owner has been told since the last call.
-func (p *port) wantHeard(want ...string) {
+func (p *testPort) checkEvents(want ...string) {
 	p.t.Helper()
 	synctest.Wait()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !slices.Equal(p.heard, want) {
-		p.t.Errorf("heard %q, want %q", p.heard, want)
+	if !slices.Equal(p.events, want) {
+		p.t.Errorf("heard %q, want %q", p.events, want)
 	}
-	p.heard = nil
+	p.events = nil
 }
 
 func isClosed(c net.Conn) bool {
@@ -151,19 +151,19 @@ func isClosed(c net.Conn) bool {
 	return c.SetDeadline(time.Time{}) != nil // a pipe tells so of either end
 }
 
-func TestOwnerHearsOfConnections(t *testing.T) {
-	onPort(t, func(p *port) {
-		p.Opened = func(c *Conn) {
-			p.hear("opened ", c.ID, " from ", c.Remote, " at ", c.Local, " ", c.TLS.HandshakeComplete)
+func TestAcceptorTracksConnections(t *testing.T) {
+	withTestPort(t, func(p *testPort) {
+		p.OnOpen = func(c *Conn) {
+			p.recordEvent("opened ", c.ID, " from ", c.Remote, " at ", c.Local, " ", c.TLS.HandshakeComplete)
 		}
-	}, func(p *port) {
-		first, second := p.client(), p.client()
-		p.wantHeard("opened 1 from 10.0.0.1:1 at pipe true", "opened 2 from 10.0.0.1:1 at pipe true")
-		p.mustTunnel(first)
-		p.mustTunnel(first)
-		tunnel := p.mustTunnel(second)
-		if p.Streams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 || p.Stats.HandshakeFailed.Load() != 0 {
-			p.t.Errorf("%d streams on %d connections", p.Streams(), p.Stats.Active.Load())
+	}, func(p *testPort) {
+		first, second := p.newClient(), p.newClient()
+		p.checkEvents("opened 1 from 10.0.0.1:1 at pipe true", "opened 2 from 10.0.0.1:1 at pipe true")
+		p.mustOpenTunnel(first)
+		p.mustOpenTunnel(first)
+		tunnel := p.mustOpenTunnel(second)
+		if p.ActiveStreams() != 3 || p.Stats.Active.Load() != 2 || p.Stats.Accepted.Load() != 2 || p.Stats.HandshakeFailed.Load() != 0 {
+			p.t.Errorf("%d streams on %d connections", p.ActiveStreams(), p.Stats.Active.Load())
 		}
 		first.Close(nil)
 		time.Sleep(time.Minute)
@@ -177,26 +177,26 @@ func TestOwnerHearsOfConnections(t *testing.T) {
 	})
 }
 
-func TestHandshakesThatFail(t *testing.T) {
-	failed := func(p *port) {
-		p.Failed = func(from net.Addr, err error) { p.hear(from, " ", errors.Is(err, context.DeadlineExceeded)) }
-		p.Opened = func(*Conn) { p.hear("opened") }
+func TestFailedHandshakesAreReported(t *testing.T) {
+	failed := func(p *testPort) {
+		p.OnHandshakeError = func(from net.Addr, err error) { p.recordEvent(from, " ", errors.Is(err, context.DeadlineExceeded)) }
+		p.OnOpen = func(*Conn) { p.recordEvent("opened") }
 	}
-	check := func(p *port, c net.Conn, heard ...string) {
+	check := func(p *testPort, c net.Conn, events ...string) {
 		p.t.Helper()
-		if p.wantHeard(heard...); !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
+		if p.checkEvents(events...); !isClosed(c) || p.Stats.HandshakeFailed.Load() != 1 {
 			p.t.Errorf("closed %v, %d have failed", isClosed(c), p.Stats.HandshakeFailed.Load())
 		}
 	}
 	t.Run("the client speaks no TLS", func(t *testing.T) {
-		onPort(t, failed, func(p *port) {
+		withTestPort(t, failed, func(p *testPort) {
 			c := p.dial("10.0.0.1")
 			_, _ = io.WriteString(c, "GET / HTTP/1.1\r\n")
 			check(p, c, "10.0.0.1:1 false")
 		})
 	})
 	t.Run("it says nothing for ten seconds", func(t *testing.T) {
-		onPort(t, failed, func(p *port) {
+		withTestPort(t, failed, func(p *testPort) {
 			c := p.dial("10.0.0.1")
 			if time.Sleep(10*time.Second - 1); isClosed(c) {
 				p.t.Error("closed before its time")
@@ -206,20 +206,20 @@ func TestHandshakesThatFail(t *testing.T) {
 		})
 	})
 	t.Run("there is no certificate", func(t *testing.T) {
-		onPort(t, func(p *port) {
+		withTestPort(t, func(p *testPort) {
 			failed(p)
-			p.TLS = func() (*tls.Config, error) { return nil, errors.New("none yet") }
-		}, func(p *port) { check(p, p.dial("10.0.0.1")) })
+			p.TLSConfig = func() (*tls.Config, error) { return nil, errors.New("none yet") }
+		}, func(p *testPort) { check(p, p.dial("10.0.0.1")) })
 	})
 }
 
 // After an error of Accept the pause doubles from 5 ms to a second, and a connection makes it begin anew.
-func TestPausesAfterErrors(t *testing.T) {
-	onPort(t, func(*port) {}, func(p *port) {
+func TestAcceptErrorBackoff(t *testing.T) {
+	withTestPort(t, func(*testPort) {}, func(p *testPort) {
 		for _, pauses := range [][]time.Duration{{0, 5, 10, 20, 40, 80, 160, 320, 640, 1000, 1000}, {0, 5, 10}} {
 			for _, ms := range pauses {
 				began := time.Now()
-				if p.next <- syscall.EMFILE; time.Since(began) != ms*time.Millisecond {
+				if p.acceptResults <- syscall.EMFILE; time.Since(began) != ms*time.Millisecond {
 					p.t.Errorf("a pause of %v, want %v", time.Since(began), ms*time.Millisecond)
 				}
 			}
@@ -228,21 +228,21 @@ func TestPausesAfterErrors(t *testing.T) {
 	})
 }
 
-func TestServeEndsWithItsListener(t *testing.T) {
-	onPort(t, func(*port) {}, func(p *port) {
+func TestServeReturnsWhenListenerCloses(t *testing.T) {
+	withTestPort(t, func(*testPort) {}, func(p *testPort) {
 		_ = p.Close()
-		if time.Sleep(time.Second); len(p.served) == 0 {
+		if time.Sleep(time.Second); len(p.serveErr) == 0 {
 			p.t.Error("Serve goes on")
 		}
 	})
 }
 
 func TestLimitCountsFromAcceptToClose(t *testing.T) {
-	onPort(t, func(p *port) { p.Limit.Max = 2 }, func(p *port) {
+	withTestPort(t, func(p *testPort) { p.Limit.Max = 2 }, func(p *testPort) {
 		for round := range uint64(2) {
 			first, second := p.dial("10.0.0.1"), p.dial("10.0.0.1")
-			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) || p.Limit.Refused.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
-				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(), p.Limit.Refused.Load())
+			if isClosed(first) || isClosed(second) || !isClosed(p.dial("10.0.0.1")) || p.Limit.Rejected.Load() != round+1 || p.Stats.Accepted.Load() != 2*round+2 {
+				p.t.Errorf("round %d: %d accepted, %d refused", round, p.Stats.Accepted.Load(), p.Limit.Rejected.Load())
 			}
 			_, _ = first.Close(), second.Close()
 			synctest.Wait()
@@ -250,10 +250,10 @@ func TestLimitCountsFromAcceptToClose(t *testing.T) {
 	})
 }
 
-func TestWhichNewcomerGoes(t *testing.T) {
+func TestPendingConnEvictionOrder(t *testing.T) {
 	for _, c := range []struct {
 		name   string
-		most   int
+		limit  int
 		from   []int // the last bytes of their addresses
 		closed []int
 	}{
@@ -262,8 +262,8 @@ func TestWhichNewcomerGoes(t *testing.T) {
 		{"the oldest of the client with the most", 3, []int{1, 2, 2, 3}, []int{1}},
 		{"of two with as many, the one who comes", 3, []int{1, 1, 2, 2}, []int{2}},
 	} {
-		onPort(t, func(p *port) { p.Newcomers.Max = c.most }, func(p *port) {
-			p.mustTunnel(p.client()) // is no newcomer any more
+		withTestPort(t, func(p *testPort) { p.PendingConns.Max = c.limit }, func(p *testPort) {
+			p.mustOpenTunnel(p.newClient()) // is no newcomer any more
 			for _, from := range c.from {
 				p.dial(fmt.Sprint("10.0.0.", from))
 			}
@@ -273,69 +273,69 @@ func TestWhichNewcomerGoes(t *testing.T) {
 					closed = append(closed, i-1)
 				}
 			}
-			if !slices.Equal(closed, c.closed) || p.Newcomers.Closed.Load() != uint64(len(closed)) {
-				p.t.Errorf("%s: %d were closed and %d counted, want %d", c.name, closed, p.Newcomers.Closed.Load(), c.closed)
+			if !slices.Equal(closed, c.closed) || p.PendingConns.Evicted.Load() != uint64(len(closed)) {
+				p.t.Errorf("%s: %d were closed and %d counted, want %d", c.name, closed, p.PendingConns.Evicted.Load(), c.closed)
 			}
 		})
 	}
 }
 
-func TestOwnerDecidesUnderOverload(t *testing.T) {
-	onPort(t, func(p *port) {
-		p.H2 = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} } // exhausted from the beginning
-		p.Overloaded = func(c *Conn) bool { return c.ID == 1 }
-	}, func(p *port) {
-		_, err := p.tunnel(p.client())
-		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.Refused() {
+func TestShouldShedDecidesUnderOverload(t *testing.T) {
+	withTestPort(t, func(p *testPort) {
+		p.H2Options = func() h2.Options { return h2.Options{Budget: h2.NewBudget(-1)} } // exhausted from the beginning
+		p.ShouldShed = func(c *Conn) bool { return c.ID == 1 }
+	}, func(p *testPort) {
+		_, err := p.openTunnel(p.newClient())
+		if e, ok := errors.AsType[*message.ResetError](err); !ok || !e.IsRefusedStream() {
 			p.t.Errorf("the first client: %v", err)
 		}
-		p.mustTunnel(p.client())
+		p.mustOpenTunnel(p.newClient())
 	})
 }
 
 // A tunnel that is idle gives its goroutine back after one to two seconds. The owner hears of that, and of what ends with a connection.
 func TestIdleTunnelsAreParked(t *testing.T) {
-	onPort(t, func(p *port) { p.Parked = func(n int) { p.hear(n) } }, func(p *port) {
-		first, second := p.client(), p.client()
-		p.mustTunnel(first)
+	withTestPort(t, func(p *testPort) { p.OnParked = func(n int) { p.recordEvent(n) } }, func(p *testPort) {
+		first, second := p.newClient(), p.newClient()
+		p.mustOpenTunnel(first)
 		time.Sleep(2*time.Second - 1)
-		p.wantHeard()
+		p.checkEvents()
 		time.Sleep(time.Nanosecond)
-		p.wantHeard("1")
-		p.mustTunnel(first)
-		p.mustTunnel(second)
+		p.checkEvents("1")
+		p.mustOpenTunnel(first)
+		p.mustOpenTunnel(second)
 		time.Sleep(time.Minute)
-		p.wantHeard("2")
+		p.checkEvents("2")
 		_ = p.clients[0].Close()
 		time.Sleep(time.Minute)
-		p.wantHeard("3")
+		p.checkEvents("3")
 	})
 }
 
-func TestCrowdsAreParkedSooner(t *testing.T) {
-	onPort(t, func(p *port) { p.Parked = func(n int) { p.hear(n) } }, func(p *port) {
-		for range crowd {
+func TestManyGoroutinesSpeedUpParking(t *testing.T) {
+	withTestPort(t, func(p *testPort) { p.OnParked = func(n int) { p.recordEvent(n) } }, func(p *testPort) {
+		for range busyGoroutineCount {
 			go time.Sleep(time.Second)
 		}
-		p.mustTunnel(p.client())
+		p.mustOpenTunnel(p.newClient())
 		time.Sleep(time.Second / 2)
-		p.wantHeard("1")
+		p.checkEvents("1")
 	})
 }
 
 // A connection that has had a stream gets GOAWAY at once, others when the time for latecomers is over. From then on the grace runs.
-func TestTimesOfADrain(t *testing.T) {
-	onPort(t, func(*port) {}, func(p *port) {
-		used, unused := p.client(), p.client()
-		tunnels := []message.Conn{p.mustTunnel(used)}
+func TestDrainTiming(t *testing.T) {
+	withTestPort(t, func(*testPort) {}, func(p *testPort) {
+		used, unused := p.newClient(), p.newClient()
+		tunnels := []message.Conn{p.mustOpenTunnel(used)}
 		began := time.Now()
-		p.Drain(Drain{Grace: 20 * time.Second, Latecomers: 7 * time.Second})
+		p.Drain(DrainOptions{Grace: 20 * time.Second, NewConnGrace: 7 * time.Second})
 		time.Sleep(time.Second)
-		late := p.client()
+		late := p.newClient()
 		if used.CanOpen() {
 			p.t.Error("no GOAWAY")
 		}
-		tunnels = append(tunnels, p.mustTunnel(unused), p.mustTunnel(late))
+		tunnels = append(tunnels, p.mustOpenTunnel(unused), p.mustOpenTunnel(late))
 		for i, want := range []time.Duration{20 * time.Second, 27 * time.Second, 28 * time.Second} {
 			if _, err := io.ReadAll(tunnels[i]); err == nil || time.Since(began) != want {
 				p.t.Errorf("tunnel %d ends after %v with %v, want %v", i, time.Since(began), err, want)
@@ -345,6 +345,6 @@ func TestTimesOfADrain(t *testing.T) {
 }
 
 // sleeper has nothing to do when its tunnel is resumed.
-type sleeper struct{}
+type nopSleeper struct{}
 
-func (sleeper) Park() func() { return func() {} }
+func (nopSleeper) Park() func() { return func() {} }

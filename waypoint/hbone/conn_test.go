@@ -16,19 +16,19 @@ import (
 )
 
 // resettable is a tunnel that takes everything, and notes when it is reset.
-type resettable struct {
+type resetTimingConn struct {
 	message.Conn
-	began time.Time
-	after atomic.Int64 // in seconds; -1: never
+	startTime  time.Time
+	resetAfter atomic.Int64 // in seconds; -1: never
 }
 
-func (r *resettable) Write(p []byte) (int, error) { return len(p), nil }
+func (r *resetTimingConn) Write(p []byte) (int, error) { return len(p), nil }
 
-func (r *resettable) Reset(message.ResetCode) {
-	r.after.CompareAndSwap(-1, int64(time.Since(r.began)/time.Second))
+func (r *resetTimingConn) Reset(message.ResetCode) {
+	r.resetAfter.CompareAndSwap(-1, int64(time.Since(r.startTime)/time.Second))
 }
 
-func TestDeadlinesOfATunnel(t *testing.T) {
+func TestTunnelDeadlines(t *testing.T) {
 	in := func(seconds time.Duration) time.Time { return time.Now().Add(seconds * time.Second) }
 	for _, c := range []struct {
 		name    string
@@ -47,27 +47,27 @@ func TestDeadlinesOfATunnel(t *testing.T) {
 		{name: "Reset of TLS in it", reset: 0, set: func(c net.Conn) error { TLSClient(c, &tls.Config{}).Reset(message.Cancel); return nil }},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			tunnel := &resettable{began: time.Now()}
-			tunnel.after.Store(-1)
+			tunnel := &resetTimingConn{startTime: time.Now()}
+			tunnel.resetAfter.Store(-1)
 			conn := NetConn(tunnel)
 			if err := c.set(conn); err != nil {
 				t.Error(err)
 			}
-			if c.reset == 0 && tunnel.after.Load() != 0 {
+			if c.reset == 0 && tunnel.resetAfter.Load() != 0 {
 				t.Errorf("%s: not reset at once", c.name)
 			}
 			if n, err := conn.Write([]byte("x")); errors.Is(err, os.ErrDeadlineExceeded) != c.noWrite || (n == 0) != c.noWrite {
 				t.Errorf("%s: wrote %d, %v", c.name, n, err)
 			}
-			if time.Sleep(time.Hour); tunnel.after.Load() != c.reset {
-				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.after.Load(), c.reset)
+			if time.Sleep(time.Hour); tunnel.resetAfter.Load() != c.reset {
+				t.Errorf("%s: reset after %d s, want %d", c.name, tunnel.resetAfter.Load(), c.reset)
 			}
 		})
 	}
 }
 
-func TestHowATCPConnectionEnds(t *testing.T) {
-	s, peer := socketPair(t)
+func TestTCPHalfCloseAndReset(t *testing.T) {
+	s, peer := newSocketPair(t)
 	c := FromNetConn(s.TCPConn)
 	if got, ok := NetConn(c).(*socket); !ok || asSocket(got) != got {
 		t.Errorf("below is a %T", NetConn(c))
@@ -84,7 +84,7 @@ func TestHowATCPConnectionEnds(t *testing.T) {
 		t.Errorf("after CloseWrite this side reads %v", err)
 	}
 
-	s, peer = socketPair(t)
+	s, peer = newSocketPair(t)
 	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
 	FromNetConn(s).Reset(message.Cancel)
 	if _, err := peer.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
@@ -93,23 +93,23 @@ func TestHowATCPConnectionEnds(t *testing.T) {
 }
 
 // A connection that is not TCP has no address and cannot be asked whether something has come. Whatever ends it closes it.
-func TestOtherConnections(t *testing.T) {
+func TestNonTCPConnFallbacks(t *testing.T) {
 	for name, end := range map[string]func(message.Conn){
 		"CloseWrite": func(c message.Conn) { _ = c.CloseWrite() },
 		"Reset":      func(c message.Conn) { c.Reset(message.Cancel) },
 	} {
-		ours, peer := net.Pipe()
-		c := FromNetConn(ours)
-		if !c.(*netConn).Readable() || LocalAddr(c).IsValid() || NetConn(c) != ours {
+		local, peer := net.Pipe()
+		c := FromNetConn(local)
+		if !c.(*netConn).Readable() || LocalAddr(c).IsValid() || NetConn(c) != local {
 			t.Error("a pipe is taken for TCP")
 		}
 		if end(c); peer.SetDeadline(time.Time{}) == nil {
 			t.Errorf("open after %s", name)
 		}
 	}
-	ours, _ := net.Pipe()
-	c := TLSClient(ours, &tls.Config{})
-	if !c.Readable() || c.Bulk() || c.RoundTrip() != 0 || c.NetConn() != ours || NetConn(c) != net.Conn(c) || LocalAddr(&resettable{}).IsValid() {
+	local, _ := net.Pipe()
+	c := TLSClient(local, &tls.Config{})
+	if !c.Readable() || c.SupportsBulk() || c.RoundTrip() != 0 || c.NetConn() != local || NetConn(c) != net.Conn(c) || LocalAddr(&resetTimingConn{}).IsValid() {
 		t.Error("TLS over a pipe is taken for TLS over TCP")
 	}
 }

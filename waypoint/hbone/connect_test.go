@@ -19,15 +19,15 @@ import (
 )
 
 // toHandler is a connection in memory to a server, and a stream of it. With a configuration it is TLS.
-func toHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)) (*h2.Conn, *h2.Stream) {
+func openStreamToHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)) (*h2.Conn, *h2.Stream) {
 	t.Helper()
 	a, b := net.Pipe()
 	t.Cleanup(func() { _, _ = a.Close(), b.Close() })
-	ours, theirs := a, b
+	local, remote := a, b
 	if cfg != nil {
-		ours, theirs = TLSClient(a, &tls.Config{InsecureSkipVerify: true}), TLSServer(b, cfg)
+		local, remote = TLSClient(a, &tls.Config{InsecureSkipVerify: true}), TLSServer(b, cfg)
 	}
-	client, server := h2.NewClient(ours, h2.Options{}), h2.NewServer(theirs, h2.Options{}, handler)
+	client, server := h2.NewClient(local, h2.Options{}), h2.NewServer(remote, h2.Options{}, handler)
 	go func() { _ = client.Serve() }()
 	go func() { _ = server.Serve() }()
 	s, err := client.Open()
@@ -38,7 +38,7 @@ func toHandler(t *testing.T, cfg *tls.Config, handler func(*h2.Stream)) (*h2.Con
 }
 
 // What is asked, what comes of each answer, and that a stream which is no tunnel is given back.
-func TestAnswersToConnect(t *testing.T) {
+func TestConnectHandlesResponses(t *testing.T) {
 	for _, c := range []struct {
 		name     string
 		post     bool
@@ -54,10 +54,10 @@ func TestAnswersToConnect(t *testing.T) {
 		{name: "reset", end: true, want: "reset by the peer (code 2)"},
 		{name: "no answer", want: "no response to CONNECT: context deadline exceeded"},
 	} {
-		for name, ask := range map[string]func(context.Context, *h2.Stream, string, []header.Field, bool) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectTold} {
+		for name, connectFunc := range map[string]func(context.Context, *h2.Stream, string, []header.Field, bool) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectWithPeerInfo} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					client, s := toHandler(t, nil, func(s *h2.Stream) {
+					client, s := openStreamToHandler(t, nil, func(s *h2.Stream) {
 						var h message.Head
 						end, err := s.ReadHead(&h)
 						want := map[bool]string{false: "CONNECT  a:1  v false <nil>", true: "POST http a:1 / v false <nil>"}[c.post]
@@ -73,9 +73,9 @@ func TestAnswersToConnect(t *testing.T) {
 					})
 					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 					defer cancel()
-					conn, err := ask(ctx, s, "a:1", []header.Field{{Name: "baggage", Value: "v"}}, c.post)
+					conn, err := connectFunc(ctx, s, "a:1", []header.Field{{Name: "baggage", Value: "v"}}, c.post)
 					time.Sleep(time.Minute) // a tunnel outlives the time that it had to come about
-					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) || (client.ActiveStreams() == 1) != (err == nil) || ToldOf(conn) != nil {
+					if fmt.Sprint(err) != c.want || (conn != nil) != (err == nil) || (client.ActiveStreams() == 1) != (err == nil) || PeerInfoOf(conn) != nil {
 						t.Errorf("%v, want %s; %d streams are open", err, c.want, client.ActiveStreams())
 					}
 				})
@@ -84,9 +84,9 @@ func TestAnswersToConnect(t *testing.T) {
 	}
 }
 
-func TestConnectOnAConnectionThatHasEnded(t *testing.T) {
+func TestConnectOnClosedConnIsRetriable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client, s := toHandler(t, nil, func(*h2.Stream) {})
+		client, s := openStreamToHandler(t, nil, func(*h2.Stream) {})
 		client.Close(nil)
 		if _, err := Connect(t.Context(), s, "a:1", nil, false); !errors.Is(err, h2.ErrGoAway) {
 			t.Errorf("%v does not say that another connection may be tried", err)
@@ -95,7 +95,7 @@ func TestConnectOnAConnectionThatHasEnded(t *testing.T) {
 }
 
 // Who has told of a workload is known only if its certificate names one identity.
-func TestIdentityOfWhoTold(t *testing.T) {
+func TestPeerInfoIdentityNeedsOneURI(t *testing.T) {
 	a, b := &url.URL{Scheme: "spiffe", Host: "a"}, &url.URL{Scheme: "spiffe", Host: "b"}
 	for _, c := range []struct {
 		plain bool
@@ -108,15 +108,15 @@ func TestIdentityOfWhoTold(t *testing.T) {
 			cfg = nil
 		}
 		synctest.Test(t, func(t *testing.T) {
-			_, s := toHandler(t, cfg, func(s *h2.Stream) {
-				answer := &message.Head{Status: 200}
-				answer.Fields.Append("baggage", "v")
-				_ = s.WriteHead(answer, false)
+			_, s := openStreamToHandler(t, cfg, func(s *h2.Stream) {
+				response := &message.Head{Status: 200}
+				response.Fields.Append("baggage", "v")
+				_ = s.WriteHead(response, false)
 				_ = s.Await()
 			})
-			conn, err := ConnectTold(t.Context(), s, "a:1", nil, false)
-			if told := ToldOf(conn); err != nil || told == nil || *told != (Told{Baggage: "v", Identity: c.want}) {
-				t.Errorf("%v: %+v, %v", c.uris, told, err)
+			conn, err := ConnectWithPeerInfo(t.Context(), s, "a:1", nil, false)
+			if info := PeerInfoOf(conn); err != nil || info == nil || *info != (PeerInfo{Baggage: "v", Identity: c.want}) {
+				t.Errorf("%v: %+v, %v", c.uris, info, err)
 			}
 		})
 	}

@@ -18,7 +18,7 @@ import (
 func TestBlockAndItsFramingAreOneFrame(t *testing.T) {
 	data := bytes.Repeat([]byte("x"), 16<<10)
 	for _, longest := range []uint32{1 << 20, 16 << 10} {
-		server, client := tlsPair(t)
+		server, client := newTLSPair(t)
 		long := make(chan int, 1)
 		conn := h2.NewServer(server, h2.Options{}, func(s *h2.Stream) {
 			var h message.Head

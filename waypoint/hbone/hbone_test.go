@@ -19,20 +19,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func certificate() tls.Certificate {
+func newTestCertificate() tls.Certificate {
 	return testpki.SelfSigned(x509.Certificate{DNSNames: []string{"test"}}).TLS()
 }
 
 // serve runs an acceptor whose streams handler answers.
-func serve(t *testing.T, handler func(*h2.Stream, *message.Head), settings ...func(*hbone.Acceptor)) (addr string, a *hbone.Acceptor) {
+func startAcceptor(t *testing.T, handler func(*h2.Stream, *message.Head), settings ...func(*hbone.Acceptor)) (addr string, a *hbone.Acceptor) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := &tls.Config{Certificates: []tls.Certificate{certificate()}, NextProtos: []string{"h2"}}
+	cfg := &tls.Config{Certificates: []tls.Certificate{newTestCertificate()}, NextProtos: []string{"h2"}}
 	a = &hbone.Acceptor{
-		TLS: func() (*tls.Config, error) { return cfg, nil }, H2: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
+		TLSConfig: func() (*tls.Config, error) { return cfg, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
 			var h message.Head
 			if _, err := s.ReadHead(&h); err == nil {
@@ -50,7 +50,7 @@ func serve(t *testing.T, handler func(*h2.Stream, *message.Head), settings ...fu
 	return l.Addr().String(), a
 }
 
-func dial(t *testing.T, addr string) *h2.Conn {
+func dialHTTP2(t *testing.T, addr string) *h2.Conn {
 	t.Helper()
 	raw, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 	if err != nil {
@@ -62,7 +62,7 @@ func dial(t *testing.T, addr string) *h2.Conn {
 	return c
 }
 
-func connect(t *testing.T, c *h2.Conn, authority string, fields ...header.Field) (message.Conn, error) {
+func openTunnel(t *testing.T, c *h2.Conn, authority string, fields ...header.Field) (message.Conn, error) {
 	t.Helper()
 	s, err := c.Open()
 	if err != nil {
@@ -73,7 +73,7 @@ func connect(t *testing.T, c *h2.Conn, authority string, fields ...header.Field)
 	return hbone.Connect(ctx, s, authority, fields, false)
 }
 
-func echo(s *h2.Stream) {
+func serveEcho(s *h2.Stream) {
 	if s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 		return
 	}
@@ -84,7 +84,7 @@ func echo(s *h2.Stream) {
 
 func TestConnect(t *testing.T) {
 	t.Parallel()
-	addr, a := serve(t, func(s *h2.Stream, h *message.Head) {
+	addr, a := startAcceptor(t, func(s *h2.Stream, h *message.Head) {
 		switch {
 		case h.Method != "CONNECT" || h.Path != "" || h.Scheme != "":
 			_ = s.WriteHead(&message.Head{Status: 400}, true)
@@ -95,11 +95,11 @@ func TestConnect(t *testing.T) {
 		case h.Authority == "10.0.0.1:2" && h.Fields.Value(header.Baggage) != "k=v":
 			_ = s.WriteHead(&message.Head{Status: 503}, true)
 		default:
-			echo(s)
+			serveEcho(s)
 		}
 	})
-	c := dial(t, addr)
-	conn, err := connect(t, c, "10.0.0.1:80")
+	c := dialHTTP2(t, addr)
+	conn, err := openTunnel(t, c, "10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,11 +112,11 @@ func TestConnect(t *testing.T) {
 	if b, err := io.ReadAll(conn); string(b) != "hello" || err != nil {
 		t.Errorf("%q %v", b, err)
 	}
-	if _, err := connect(t, c, "10.0.0.1:2", header.Field{Name: "baggage", Value: "k=v"}); err != nil {
+	if _, err := openTunnel(t, c, "10.0.0.1:2", header.Field{Name: "baggage", Value: "k=v"}); err != nil {
 		t.Errorf("with a header: %v", err)
 	}
 	var status *hbone.StatusError
-	if _, err := connect(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {
+	if _, err := openTunnel(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {
 		t.Errorf("refused: %v", err)
 	}
 	s, err := c.Open()
@@ -135,8 +135,8 @@ func TestConnect(t *testing.T) {
 
 // TLS runs inside a tunnel, as a DestinationRule may ask for, and a handshake that nobody answers ends with its context.
 func TestTLSInsideATunnel(t *testing.T) {
-	inner := &tls.Config{Certificates: []tls.Certificate{certificate()}}
-	addr, _ := serve(t, func(s *h2.Stream, h *message.Head) {
+	inner := &tls.Config{Certificates: []tls.Certificate{newTestCertificate()}}
+	addr, _ := startAcceptor(t, func(s *h2.Stream, h *message.Head) {
 		if s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 			return
 		}
@@ -148,8 +148,8 @@ func TestTLSInsideATunnel(t *testing.T) {
 		_, _ = io.Copy(c, c)
 		_ = c.Close()
 	})
-	c := dial(t, addr)
-	conn, err := connect(t, c, "10.0.0.1:443")
+	c := dialHTTP2(t, addr)
+	conn, err := openTunnel(t, c, "10.0.0.1:443")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -165,7 +165,7 @@ func TestTLSInsideATunnel(t *testing.T) {
 		t.Errorf("%q %v", b, err)
 	}
 
-	silent, err := connect(t, c, "10.0.0.1:1")
+	silent, err := openTunnel(t, c, "10.0.0.1:1")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,45 +177,45 @@ func TestTLSInsideATunnel(t *testing.T) {
 }
 
 // What a ztunnel says of its workload is known of a connection in the tunnel, too, if that is TLS.
-func TestToldBehindTLS(t *testing.T) {
-	addr, _ := serve(t, func(s *h2.Stream, _ *message.Head) {
-		answer := &message.Head{Status: 200}
-		answer.Fields.Append("baggage", "service.name=cart")
-		if s.WriteHead(answer, false) == nil && s.Flush() == nil {
+func TestPeerInfoOfTLSInsideTunnel(t *testing.T) {
+	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) {
+		response := &message.Head{Status: 200}
+		response.Fields.Append("baggage", "service.name=cart")
+		if s.WriteHead(response, false) == nil && s.Flush() == nil {
 			_, _ = io.Copy(io.Discard, s)
 		}
 	})
-	s, err := dial(t, addr).Open()
+	s, err := dialHTTP2(t, addr).Open()
 	if err != nil {
 		t.Fatal(err)
 	}
-	tunnel, err := hbone.ConnectTold(t.Context(), s, "10.0.0.1:443", nil, false)
+	tunnel, err := hbone.ConnectWithPeerInfo(t.Context(), s, "10.0.0.1:443", nil, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	inside := hbone.FromNetConn(hbone.TLSClient(hbone.NetConn(tunnel), &tls.Config{InsecureSkipVerify: true}))
 	for name, c := range map[string]message.Conn{"the tunnel": tunnel, "TLS in it": inside} {
-		if told := hbone.ToldOf(c); told == nil || told.Baggage != "service.name=cart" {
-			t.Errorf("%s: %+v", name, told)
+		if info := hbone.PeerInfoOf(c); info == nil || info.Baggage != "service.name=cart" {
+			t.Errorf("%s: %+v", name, info)
 		}
 	}
-	if raw, _ := net.Pipe(); hbone.ToldOf(hbone.FromNetConn(hbone.TLSClient(raw, &tls.Config{}))) != nil {
+	if raw, _ := net.Pipe(); hbone.PeerInfoOf(hbone.FromNetConn(hbone.TLSClient(raw, &tls.Config{}))) != nil {
 		t.Error("TLS without a tunnel was told something")
 	}
 }
 
 // One connection more than there may be is closed at once; when another ends there is room again.
-func TestLimit(t *testing.T) {
-	addr, a := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) }, func(a *hbone.Acceptor) { a.Limit = &hbone.Limit{Max: 1} })
-	first := dial(t, addr)
-	if _, err := connect(t, first, "10.0.0.1:80"); err != nil {
+func TestConnLimitRejectsExtraConnection(t *testing.T) {
+	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.Limit = &hbone.ConnLimit{Max: 1} })
+	first := dialHTTP2(t, addr)
+	if _, err := openTunnel(t, first, "10.0.0.1:80"); err != nil {
 		t.Fatal(err)
 	}
 	if c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}); err == nil {
 		_ = c.Close()
 		t.Error("a second connection was accepted")
 	}
-	if n := a.Limit.Refused.Load(); n != 1 {
+	if n := a.Limit.Rejected.Load(); n != 1 {
 		t.Errorf("%d were refused", n)
 	}
 	first.Close(nil)
@@ -229,7 +229,7 @@ func TestLimit(t *testing.T) {
 }
 
 // A TCP connection tells whether it can carry another request: not when bytes came unasked, nor at its end.
-func TestReadable(t *testing.T) {
+func TestTCPReadable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -250,11 +250,11 @@ func TestReadable(t *testing.T) {
 	if conn.Readable() {
 		t.Error("nothing came")
 	}
-	becomes := func(what string) {
+	becomes := func(description string) {
 		t.Helper()
 		for end := time.Now().Add(30 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatal(what + " is not noticed")
+				t.Fatal(description + " is not noticed")
 			}
 		}
 	}
@@ -270,14 +270,14 @@ func TestReadable(t *testing.T) {
 }
 
 // Drain reaches the connections that are there; streams in flight finish.
-func TestDrain(t *testing.T) {
-	addr, a := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) })
-	c := dial(t, addr)
-	conn, err := connect(t, c, "10.0.0.1:80")
+func TestDrainLetsStreamsFinish(t *testing.T) {
+	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) })
+	c := dialHTTP2(t, addr)
+	conn, err := openTunnel(t, c, "10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
 	}
-	a.Drain(hbone.Drain{})
+	a.Drain(hbone.DrainOptions{})
 	for end := time.Now().Add(30 * time.Second); c.CanOpen(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("no GOAWAY")
@@ -298,17 +298,17 @@ func TestDrain(t *testing.T) {
 }
 
 // Who connects during a drain, or has connected just before, is served like anybody else for a while: GOAWAY comes when that is over.
-func TestLatecomers(t *testing.T) {
-	addr, a := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) })
-	const welcome = 4 * time.Second
-	before := dial(t, addr)
+func TestDrainServesNewConnsDuringGrace(t *testing.T) {
+	addr, a := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) })
+	const grace = 4 * time.Second
+	before := dialHTTP2(t, addr)
 	testutil.WaitFor(t, "the connection is there", func() bool { return a.Stats.Active.Load() == 1 })
 	began := time.Now()
-	a.Drain(hbone.Drain{Latecomers: welcome})
-	conns := map[string]*h2.Conn{"just before": before, "during": dial(t, addr)}
+	a.Drain(hbone.DrainOptions{NewConnGrace: grace})
+	conns := map[string]*h2.Conn{"just before": before, "during": dialHTTP2(t, addr)}
 	for name, c := range conns {
 		for range 3 {
-			conn, err := connect(t, c, "10.0.0.1:80")
+			conn, err := openTunnel(t, c, "10.0.0.1:80")
 			if err != nil {
 				t.Fatalf("a connection that came %s: %v", name, err)
 			}
@@ -320,19 +320,19 @@ func TestLatecomers(t *testing.T) {
 	}
 	for name, c := range conns {
 		testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpen() })
-		if d := time.Since(began); d < welcome {
+		if d := time.Since(began); d < grace {
 			t.Errorf("GOAWAY to a connection that came %s came after %v", name, d)
 		}
 	}
 }
 
 // Whoever gives memory back to the system hears of tunnels whose client has gone.
-func TestTunnelsThatAreLeftBehind(t *testing.T) {
+func TestOnParkedCountsAbandonedTunnels(t *testing.T) {
 	free := make(chan int, 10)
-	addr, _ := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) }, func(a *hbone.Acceptor) { a.Parked = func(n int) { free <- n } })
-	c := dial(t, addr)
+	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.OnParked = func(n int) { free <- n } })
+	c := dialHTTP2(t, addr)
 	for range 3 {
-		if _, err := connect(t, c, "10.0.0.1:80"); err != nil {
+		if _, err := openTunnel(t, c, "10.0.0.1:80"); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 // Bytes that came unasked may wait in the TLS layer, where the socket does not show them: beside the answer in one record, or in
 // a record that came with it. Taken for the answer to the next request, they would reach another client.
-func TestReadableSeesWhatTLSHolds(t *testing.T) {
+func TestReadableSeesBufferedTLSData(t *testing.T) {
 	for _, c := range []struct {
 		name   string
 		writes []string
@@ -17,7 +17,7 @@ func TestReadableSeesWhatTLSHolds(t *testing.T) {
 		{"in the record behind", []string{"answer", "MORE"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			server, client := tlsPair(t)
+			server, client := newTLSPair(t)
 			conn := FromNetConn(client).(*TLSConn)
 			if conn.Readable() {
 				t.Error("nothing came")
@@ -40,7 +40,7 @@ func TestReadableSeesWhatTLSHolds(t *testing.T) {
 
 // Asking does no harm to a connection that is fine.
 func TestReadableLeavesTLSUsable(t *testing.T) {
-	server, client := tlsPair(t)
+	server, client := newTLSPair(t)
 	conn := FromNetConn(client).(*TLSConn)
 	for range 3 {
 		if conn.Readable() {

@@ -18,7 +18,7 @@ import (
 )
 
 // relay is a proxy between two connections: every stream that comes in goes out on the other, block by block.
-func relay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
+func startRelay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 	budget = h2.NewBudget(64 << 20)
 	quiet := slog.New(slog.DiscardHandler)
 	run := func(c *h2.Conn) *h2.Conn {
@@ -26,7 +26,7 @@ func relay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 		t.Cleanup(func() { c.Close(nil) })
 		return c
 	}
-	backendEnd, proxyOut := tlsPair(t)
+	backendEnd, proxyOut := newTLSPair(t)
 	run(h2.NewServer(backendEnd, h2.Options{Logger: quiet}, func(s *h2.Stream) {
 		var h message.Head
 		if _, err := s.ReadHead(&h); err != nil {
@@ -38,7 +38,7 @@ func relay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 		}
 	}))
 	out := run(h2.NewClient(proxyOut, h2.Options{Budget: budget, Logger: quiet}))
-	proxyIn, clientEnd := tlsPair(t)
+	proxyIn, clientEnd := newTLSPair(t)
 	run(h2.NewServer(proxyIn, h2.Options{Budget: budget, Logger: quiet}, func(down *h2.Stream) {
 		var h message.Head
 		if _, err := down.ReadHead(&h); err != nil {
@@ -61,15 +61,15 @@ func relay(t *testing.T, o h2.Options) (client *h2.Conn, budget *h2.Budget) {
 			return
 		}
 		var both sync.WaitGroup
-		both.Go(func() { pass(up.Tunnel(), down.Tunnel()) })
-		pass(down.Tunnel(), up.Tunnel())
+		both.Go(func() { copyMixed(up.Tunnel(), down.Tunnel()) })
+		copyMixed(down.Tunnel(), up.Tunnel())
 		both.Wait()
 	}))
 	return run(h2.NewClient(clientEnd, o)), budget
 }
 
 // pass copies by blocks, and now and then by bytes.
-func pass(dst, src message.Conn) {
+func copyMixed(dst, src message.Conn) {
 	buf := make([]byte, 1000)
 	for i := 0; ; i++ {
 		if i%7 != 0 {
@@ -102,8 +102,8 @@ func pass(dst, src message.Conn) {
 }
 
 // Bodies arrive whole through a proxy that hands their blocks on, whatever the sizes of writes, beside streams that are given up.
-func TestBlocksArriveWhole(t *testing.T) {
-	client, budget := relay(t, h2.Options{MaxFrameSize: 1 << 20})
+func TestRelayedBlocksArriveIntact(t *testing.T) {
+	client, budget := startRelay(t, h2.Options{MaxFrameSize: 1 << 20})
 	const streams, size = 12, 3 << 20
 	var all sync.WaitGroup
 	for i := range streams {
@@ -126,11 +126,11 @@ func TestBlocksArriveWhole(t *testing.T) {
 				t.Error(err)
 				return
 			}
-			givenUp := i%4 == 3
+			aborted := i%4 == 3
 			sent, got := sha256.New(), sha256.New()
-			all.Go(func() { send(s, r, size, sent) })
+			all.Go(func() { writeRandomChunks(s, r, size, sent) })
 			n, err := io.CopyN(got, struct{ io.Reader }{s}, size/2)
-			if err != nil || givenUp {
+			if err != nil || aborted {
 				s.Reset(message.Cancel)
 				if err != nil {
 					t.Error(i, n, err)
@@ -152,7 +152,7 @@ func TestBlocksArriveWhole(t *testing.T) {
 }
 
 // send writes size bytes in pieces of all sizes.
-func send(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
+func writeRandomChunks(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 	buf := make([]byte, 100_000)
 	for i := range buf {
 		buf[i] = byte(r.Uint32())
@@ -171,7 +171,7 @@ func send(s *h2.Stream, r *rand.Rand, size int, sum hash.Hash) {
 
 // ReadReady does not wait, and takes nothing away from the Read after it.
 func TestReadReady(t *testing.T) {
-	server, client := tlsPair(t)
+	server, client := newTLSPair(t)
 	buf := make([]byte, 100)
 	if n, err := client.ReadReady(buf); n != 0 || !errors.Is(err, h2.ErrNotReady) {
 		t.Fatal(n, err)

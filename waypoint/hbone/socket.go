@@ -19,7 +19,7 @@ import (
 // One goroutine may read while another writes; what else is true of net.TCPConn is true of it.
 type socket struct {
 	*net.TCPConn
-	in, out transfer
+	in, out ioState
 	// These are nil unless LimitBuffers was called.
 	receiveBuffer, sendBuffer *sockbuf.Buffer
 }
@@ -51,14 +51,14 @@ func asSocket(c net.Conn) *socket {
 		return c
 	case *net.TCPConn:
 		s := &socket{TCPConn: c}
-		s.open()
+		s.init()
 		return s
 	}
 	return nil
 }
 
 // failed is the error of a call that the runtime's poller or the kernel refused, as net.TCPConn words it.
-func (s *socket) failed(op string, err error) error {
+func (s *socket) opError(op string, err error) error {
 	if e, ok := errors.AsType[*net.OpError](err); ok {
 		err = e.Err // of the poller: "raw-read" and the same addresses
 	}

@@ -14,22 +14,22 @@ import (
 )
 
 // transfer is one direction of a socket. What a call moves stands here while it lasts, so that no closure is made for it.
-type transfer struct {
-	raw  syscall.RawConn // nil: the connection is closed
-	step func(fd uintptr) bool
-	once func(fd uintptr) bool // step, but never asks the poller to wait
-	p    []byte
-	n    int
-	err  error
+type ioState struct {
+	raw      syscall.RawConn // nil: the connection is closed
+	step     func(fd uintptr) bool
+	stepOnce func(fd uintptr) bool // step, but never asks the poller to wait
+	buf      []byte
+	n        int
+	err      error
 }
 
-func (s *socket) open() {
+func (s *socket) init() {
 	raw, err := s.SyscallConn()
 	if err != nil {
 		return // closed already: Read and Write of net.TCPConn will say so
 	}
 	s.in.raw, s.in.step = raw, s.in.read
-	s.in.once = func(fd uintptr) bool { s.in.read(fd); return true }
+	s.in.stepOnce = func(fd uintptr) bool { s.in.read(fd); return true }
 	s.out.raw, s.out.step = raw, s.out.write
 }
 
@@ -46,7 +46,7 @@ func (s *socket) readReady(p []byte) (int, error) {
 	if s.in.raw == nil || len(p) == 0 {
 		return s.TCPConn.Read(p)
 	}
-	n, err := s.read(p, s.in.once)
+	n, err := s.read(p, s.in.stepOnce)
 	if n == 0 && err == nil {
 		err = h2.ErrNotReady
 	}
@@ -55,16 +55,16 @@ func (s *socket) readReady(p []byte) (int, error) {
 
 func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	t := &s.in
-	t.p, t.n, t.err = p, 0, nil
+	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Read(step)
-	t.p = nil
+	t.buf = nil
 	switch {
 	case err != nil:
-		return 0, s.failed("read", err)
+		return 0, s.opError("read", err)
 	case t.err == io.EOF: //nolint:errorlint // set below
 		return 0, io.EOF
 	case t.err != nil:
-		return 0, s.failed("read", t.err)
+		return 0, s.opError("read", t.err)
 	}
 	s.receiveBuffer.Transferred(t.n)
 	return t.n, nil
@@ -77,22 +77,22 @@ func (s *socket) Write(p []byte) (int, error) {
 		return s.TCPConn.Write(p)
 	}
 	s.sendBuffer.Transferred(len(p))
-	t.p, t.n, t.err = p, 0, nil
+	t.buf, t.n, t.err = p, 0, nil
 	err := t.raw.Write(t.step)
-	t.p = nil
+	t.buf = nil
 	if err == nil {
 		err = t.err
 	}
 	if err != nil {
-		return t.n, s.failed("write", err)
+		return t.n, s.opError("write", err)
 	}
 	return t.n, nil
 }
 
 // read takes what has come; false: nothing has, and the poller is to wait.
-func (t *transfer) read(fd uintptr) bool {
+func (t *ioState) read(fd uintptr) bool {
 	for {
-		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.p[0])), uintptr(len(t.p)))
+		n, _, e := syscall.RawSyscall(syscall.SYS_READ, fd, uintptr(unsafe.Pointer(&t.buf[0])), uintptr(len(t.buf)))
 		switch {
 		case e == syscall.EINTR:
 			continue
@@ -110,9 +110,9 @@ func (t *transfer) read(fd uintptr) bool {
 }
 
 // write gives away what the kernel takes; false: there is more, and the poller is to wait.
-func (t *transfer) write(fd uintptr) bool {
-	for t.n < len(t.p) {
-		rest := t.p[t.n:]
+func (t *ioState) write(fd uintptr) bool {
+	for t.n < len(t.buf) {
+		rest := t.buf[t.n:]
 		n, _, e := syscall.RawSyscall(syscall.SYS_WRITE, fd, uintptr(unsafe.Pointer(&rest[0])), uintptr(len(rest)))
 		switch {
 		case e == syscall.EINTR:
@@ -130,14 +130,14 @@ func (t *transfer) write(fd uintptr) bool {
 
 // roundTrip is the shortest that the kernel has seen of late (net.ipv4.tcp_min_rtt_wlen: five minutes); 0: it has none. Its average would tell sooner
 // of a path that has become longer, but load and delayed acknowledgements make that long, too.
-func (s *socket) roundTrip() time.Duration {
+func (s *socket) minRTT() time.Duration {
 	if s.in.raw == nil {
 		return 0
 	}
 	var info *unix.TCPInfo
-	var wrong error
-	err := s.in.raw.Control(func(fd uintptr) { info, wrong = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
-	if err != nil || wrong != nil || info.Min_rtt == math.MaxUint32 { // it has not measured any
+	var sockErr error
+	err := s.in.raw.Control(func(fd uintptr) { info, sockErr = unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO) })
+	if err != nil || sockErr != nil || info.Min_rtt == math.MaxUint32 { // it has not measured any
 		return 0
 	}
 	return time.Duration(info.Min_rtt) * time.Microsecond

@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-func TestReadThatDoesNotWait(t *testing.T) {
-	s, peer := socketPair(t)
+func TestSocketReadReadyDoesNotBlock(t *testing.T) {
+	s, peer := newSocketPair(t)
 	_ = s.SetReadDeadline(time.Now().Add(30 * time.Second))
 	p := make([]byte, 1)
 	if n, err := s.readReady(nil); n != 0 || err != nil {
@@ -38,14 +38,14 @@ func TestReadThatDoesNotWait(t *testing.T) {
 			t.Errorf("at the end: %d, %v", n, err)
 		}
 	}
-	if s.in.p != nil {
+	if s.in.buf != nil {
 		t.Error("the caller's memory is kept")
 	}
 }
 
 // Errors read like those of net.TCPConn, since they go into logs.
-func TestWordsOfASocket(t *testing.T) {
-	s, _ := socketPair(t)
+func TestSocketErrorsMatchTCPConn(t *testing.T) {
+	s, _ := newSocketPair(t)
 	_ = s.Close()
 	for _, calls := range [][2]func([]byte) (int, error){{s.Read, s.TCPConn.Read}, {s.Write, s.TCPConn.Write}} {
 		n, got := calls[0](make([]byte, 1))
@@ -53,15 +53,15 @@ func TestWordsOfASocket(t *testing.T) {
 			t.Errorf("%d, %v, want %v", n, got, want)
 		}
 	}
-	if s.out.p != nil {
+	if s.out.buf != nil {
 		t.Error("the caller's memory is kept")
 	}
 }
 
-func TestRoundTripIsTheKernels(t *testing.T) {
-	server, _ := tlsPair(t)
+func TestRoundTripIsKernelMinRTT(t *testing.T) {
+	server, _ := newTLSPair(t)
 	kernel := func() (rtt time.Duration) {
-		_ = server.below.in.raw.Control(func(fd uintptr) {
+		_ = server.batcher.in.raw.Control(func(fd uintptr) {
 			if info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil && info.Min_rtt != 1<<32-1 {
 				rtt = time.Duration(info.Min_rtt) * time.Microsecond
 			}

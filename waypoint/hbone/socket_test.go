@@ -12,7 +12,7 @@ import (
 )
 
 // socketPair is a socket and the other end of its connection.
-func socketPair(t *testing.T) (*socket, *net.TCPConn) {
+func newSocketPair(t *testing.T) (*socket, *net.TCPConn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -32,9 +32,9 @@ func socketPair(t *testing.T) (*socket, *net.TCPConn) {
 }
 
 // A socket does what its net.TCPConn would have done.
-func TestSocketIsATCPConn(t *testing.T) {
+func TestSocketBehavesLikeTCPConn(t *testing.T) {
 	t.Run("bytes both ways, more than the kernel takes at once", func(t *testing.T) {
-		s, peer := socketPair(t)
+		s, peer := newSocketPair(t)
 		sent := bytes.Repeat([]byte("0123456789abcdef"), 1<<18) // 4 MiB
 		go func() {
 			_, _ = io.Copy(peer, peer) // an echo
@@ -52,7 +52,7 @@ func TestSocketIsATCPConn(t *testing.T) {
 		}
 	})
 	t.Run("a read that waits ends with the deadline, and the next one goes on", func(t *testing.T) {
-		s, peer := socketPair(t)
+		s, peer := newSocketPair(t)
 		_ = s.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 		var b [8]byte
 		_, err := s.Read(b[:])
@@ -67,7 +67,7 @@ func TestSocketIsATCPConn(t *testing.T) {
 		}
 	})
 	t.Run("a write that waits ends with Close", func(t *testing.T) {
-		s, peer := socketPair(t)
+		s, peer := newSocketPair(t)
 		go func() {
 			_, _ = peer.Read(make([]byte, 1)) // it has begun; nobody reads the rest
 			_ = s.Close()
@@ -78,7 +78,7 @@ func TestSocketIsATCPConn(t *testing.T) {
 		}
 	})
 	t.Run("a read that waits ends with Close", func(t *testing.T) {
-		s, _ := socketPair(t)
+		s, _ := newSocketPair(t)
 		time.AfterFunc(20*time.Millisecond, func() { _ = s.Close() })
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, net.ErrClosed) {
 			t.Errorf("%v", err)
@@ -88,12 +88,12 @@ func TestSocketIsATCPConn(t *testing.T) {
 		}
 	})
 	t.Run("the peer's end, and its reset", func(t *testing.T) {
-		s, peer := socketPair(t)
+		s, peer := newSocketPair(t)
 		_ = peer.CloseWrite()
 		if _, err := s.Read(make([]byte, 1)); err != io.EOF {
 			t.Errorf("%v", err)
 		}
-		s, peer = socketPair(t)
+		s, peer = newSocketPair(t)
 		_ = peer.SetLinger(0)
 		_ = peer.Close()
 		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNRESET) {
@@ -108,13 +108,13 @@ func TestSocketIsATCPConn(t *testing.T) {
 		}
 	})
 	t.Run("a read of nothing returns", func(t *testing.T) {
-		s, _ := socketPair(t)
+		s, _ := newSocketPair(t)
 		if n, err := s.Read(nil); n != 0 || err != nil {
 			t.Errorf("%d, %v", n, err)
 		}
 	})
 	t.Run("no allocation", func(t *testing.T) {
-		s, peer := socketPair(t)
+		s, peer := newSocketPair(t)
 		b, p := make([]byte, 8), make([]byte, 8)
 		n := testing.AllocsPerRun(100, func() {
 			_, _ = peer.Write(p)

@@ -3,7 +3,7 @@ package header
 import "encoding/binary"
 
 // lower maps the bytes that a field name may have (RFC 9110, 5.6.2: token) to lower case, every other byte to 0.
-var lower = func() (t [256]byte) {
+var tokenToLower = func() (t [256]byte) {
 	for c := byte('a'); c <= 'z'; c++ {
 		t[c], t[c-'a'+'A'] = c, c
 	}
@@ -14,12 +14,12 @@ var lower = func() (t [256]byte) {
 }()
 
 // Lower returns a byte of a name in lower case; 0: no name has it.
-func Lower(c byte) byte { return lower[c] }
+func ToLower(c byte) byte { return tokenToLower[c] }
 
 // ValidName tells whether name is a field name in lower case.
 func ValidName(name string) bool {
 	for i := 0; i < len(name); i++ {
-		if c := name[i]; lower[c] != c || c == 0 {
+		if c := name[i]; tokenToLower[c] != c || c == 0 {
 			return false
 		}
 	}
@@ -29,7 +29,7 @@ func ValidName(name string) bool {
 // ValidToken is ValidName for any case, as of a method.
 func ValidToken(s string) bool {
 	for i := 0; i < len(s); i++ {
-		if lower[s[i]] == 0 {
+		if tokenToLower[s[i]] == 0 {
 			return false
 		}
 	}
@@ -37,8 +37,8 @@ func ValidToken(s string) bool {
 }
 
 const (
-	ones  = 0x0101010101010101
-	highs = 0x8080808080808080
+	byteLowBits  = 0x0101010101010101
+	byteHighBits = 0x8080808080808080
 )
 
 // ValidValue tells whether b is a legal field value: no control character but the tab (RFC 9110, 5.5; obs-text passes, as in
@@ -46,15 +46,15 @@ const (
 func ValidValue(b []byte) bool {
 	for ; len(b) >= 8; b = b[8:] {
 		x := binary.LittleEndian.Uint64(b)
-		del := x ^ 0x7f*ones
-		if ((x-0x20*ones)&^x|(del-ones)&^del)&highs != 0 && !validBytes(b[:8]) {
+		del := x ^ 0x7f*byteLowBits
+		if ((x-0x20*byteLowBits)&^x|(del-byteLowBits)&^del)&byteHighBits != 0 && !validValueBytes(b[:8]) {
 			return false
 		}
 	}
-	return validBytes(b)
+	return validValueBytes(b)
 }
 
-func validBytes(b []byte) bool {
+func validValueBytes(b []byte) bool {
 	for _, c := range b {
 		if c < ' ' && c != '\t' || c == 0x7f {
 			return false
@@ -64,7 +64,7 @@ func validBytes(b []byte) bool {
 }
 
 // ParseLength reads a content-length: digits only, below 2^63.
-func ParseLength(s string) (int64, bool) {
+func ParseContentLength(s string) (int64, bool) {
 	if s == "" || len(s) > 19 {
 		return 0, false
 	}

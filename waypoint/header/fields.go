@@ -8,12 +8,14 @@ type Field struct {
 }
 
 // is tells whether a line has the name, whose ID is given.
-func (f *Field) is(id ID, name string) bool { return f.ID == id && (id != Other || f.Name == name) }
+func (f *Field) hasName(id ID, name string) bool {
+	return f.ID == id && (id != Other || f.Name == name)
+}
 
 // Framing tells whether a line is one that codecs never write as it is, since it is about one connection or says what Head.Authority does. Of TE only
 // "trailers" passes (RFC 9110, 7.6.1; RFC 9113, 8.2.2).
-func (f *Field) Framing() bool {
-	const framing Set = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
+func (f *Field) IsConnectionSpecific() bool {
+	const framing IDSet = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
 	return framing.Has(f.ID) || f.ID == TE && f.Value != "trailers"
 }
 
@@ -22,16 +24,16 @@ type Fields struct {
 	list []Field
 	// some has the bits of the well-known names that the list has. A request is asked for some forty names and has five: most
 	// questions end here.
-	some Set
+	presentIDs IDSet
 }
 
 // Set is a set of well-known names.
-type Set uint64
+type IDSet uint64
 
 const _ = uint(64 - idCount) // no more names than bits
 
 // SetOf makes a set.
-func SetOf(ids ...ID) (s Set) {
+func NewIDSet(ids ...ID) (s IDSet) {
 	for _, id := range ids {
 		s.add(id)
 	}
@@ -39,14 +41,14 @@ func SetOf(ids ...ID) (s Set) {
 }
 
 // Has tells whether a name is in the set.
-func (s Set) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask tells the compiler what we know
-func (s *Set) add(id ID)     { *s |= 1 << (id & 63) }
-func (s *Set) remove(id ID)  { *s &^= 1 << (id & 63) }
+func (s IDSet) Has(id ID) bool { return s&(1<<(id&63)) != 0 } // the mask tells the compiler what we know
+func (s *IDSet) add(id ID)     { *s |= 1 << (id & 63) }
+func (s *IDSet) remove(id ID)  { *s &^= 1 << (id & 63) }
 
 // Reset empties f and keeps its memory for the next message. What was put in is released to the collector.
 func (f *Fields) Reset() {
 	clear(f.list)
-	f.list, f.some = f.list[:0], 0
+	f.list, f.presentIDs = f.list[:0], 0
 }
 
 // Len is the number of lines, repetitions included.
@@ -70,19 +72,19 @@ func (f *Fields) Lines(yield func(name, value string) bool) {
 // Append adds a line at the end. name must be lower-case.
 func (f *Fields) Append(name, value string) {
 	id := Lookup(name)
-	f.some.add(id)
+	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
 // AppendID adds a line whose name is well known.
 func (f *Fields) AppendID(id ID, value string) {
-	f.some.add(id)
-	f.list = append(f.list, Field{Name: names[id], Value: value, ID: id})
+	f.presentIDs.add(id)
+	f.list = append(f.list, Field{Name: namesByID[id], Value: value, ID: id})
 }
 
 // Value returns the value of the first line of a well-known name, "" if there is none.
 func (f *Fields) Value(id ID) string {
-	if !f.some.Has(id) {
+	if !f.presentIDs.Has(id) {
 		return ""
 	}
 	for i := range f.list {
@@ -94,13 +96,13 @@ func (f *Fields) Value(id ID) string {
 }
 
 // First is Value, and whether the name is there: a value may be empty.
-func (f *Fields) First(id ID) (value string, ok bool) { return f.Value(id), f.some.Has(id) }
+func (f *Fields) First(id ID) (value string, ok bool) { return f.Value(id), f.presentIDs.Has(id) }
 
 // Has tells whether a line of a well-known name is there.
-func (f *Fields) Has(id ID) bool { return f.some.Has(id) }
+func (f *Fields) Has(id ID) bool { return f.presentIDs.Has(id) }
 
 // HasAny tells whether a line of any of the names is there.
-func (f *Fields) HasAny(names Set) bool { return f.some&names != 0 }
+func (f *Fields) HasAny(names IDSet) bool { return f.presentIDs&names != 0 }
 
 // Take removes every line of a well-known name, and returns the value of the first; "" if there is none.
 func (f *Fields) Take(id ID) string {
@@ -111,7 +113,7 @@ func (f *Fields) Take(id ID) string {
 
 // Count is the number of lines of a well-known name.
 func (f *Fields) Count(id ID) int {
-	if !f.some.Has(id) {
+	if !f.presentIDs.Has(id) {
 		return 0
 	}
 	n := 0
@@ -126,12 +128,12 @@ func (f *Fields) Count(id ID) int {
 // Nth returns the value of line i (from 0) among the lines called name (lower-case).
 func (f *Fields) Nth(name string, i int) (value string, ok bool) {
 	id := Lookup(name)
-	if !f.some.Has(id) {
+	if !f.presentIDs.Has(id) {
 		return "", false
 	}
 	for k := range f.list {
 		e := &f.list[k]
-		if !e.is(id, name) {
+		if !e.hasName(id, name) {
 			continue
 		}
 		if i == 0 {
@@ -145,12 +147,12 @@ func (f *Fields) Nth(name string, i int) (value string, ok bool) {
 // Joined returns the values of all lines called name (lower-case), joined by commas.
 func (f *Fields) Joined(name string) (value string, ok bool) {
 	id := Lookup(name)
-	if !f.some.Has(id) {
+	if !f.presentIDs.Has(id) {
 		return "", false
 	}
 	for k := range f.list {
 		switch e := &f.list[k]; {
-		case !e.is(id, name):
+		case !e.hasName(id, name):
 		case ok:
 			value += "," + e.Value
 		default:
@@ -165,31 +167,31 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.Nth(name, 0
 
 // Set makes value the only value of a well-known name: the first line is overwritten in place, others are removed; without a
 // line, one is added at the end.
-func (f *Fields) Set(id ID, value string) { f.set(id, names[id], value) }
+func (f *Fields) Set(id ID, value string) { f.set(id, namesByID[id], value) }
 
 // SetName is [Fields.Set] for any lower-case name.
 func (f *Fields) SetName(name, value string) { f.set(Lookup(name), name, value) }
 
 func (f *Fields) set(id ID, name, value string) {
-	if f.some.Has(id) {
+	if f.presentIDs.Has(id) {
 		for i := range f.list {
-			if f.list[i].is(id, name) {
+			if f.list[i].hasName(id, name) {
 				f.list[i].Value = value
-				f.deleteFrom(i+1, func(e *Field) bool { return e.is(id, name) })
+				f.deleteFrom(i+1, func(e *Field) bool { return e.hasName(id, name) })
 				return
 			}
 		}
 	}
-	f.some.add(id)
+	f.presentIDs.add(id)
 	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
 // Del removes every line of a well-known name.
 func (f *Fields) Del(id ID) {
-	if !f.some.Has(id) {
+	if !f.presentIDs.Has(id) {
 		return
 	}
-	f.some.remove(id)
+	f.presentIDs.remove(id)
 	for i := range f.list {
 		if f.list[i].ID == id {
 			f.deleteFrom(i, func(e *Field) bool { return e.ID == id })
@@ -210,9 +212,9 @@ func (f *Fields) DelName(name string) {
 // DelFunc removes the lines for which drop says so.
 func (f *Fields) DelFunc(drop func(*Field) bool) {
 	f.deleteFrom(0, drop)
-	f.some = 0
+	f.presentIDs = 0
 	for i := range f.list {
-		f.some.add(f.list[i].ID)
+		f.presentIDs.add(f.list[i].ID)
 	}
 }
 
@@ -230,7 +232,7 @@ func (f *Fields) deleteFrom(i int, drop func(*Field) bool) {
 
 // CopyFrom makes f hold what src holds, in f's own list.
 func (f *Fields) CopyFrom(src *Fields) {
-	f.list, f.some = append(f.list[:0], src.list...), src.some
+	f.list, f.presentIDs = append(f.list[:0], src.list...), src.presentIDs
 }
 
 // Clone returns a copy with no more memory than its lines take.

@@ -7,7 +7,7 @@ import (
 
 func TestEveryNameHasItsID(t *testing.T) {
 	for id := Other + 1; id < idCount; id++ {
-		name := names[id]
+		name := namesByID[id]
 		if name == "" || name != strings.ToLower(name) {
 			t.Errorf("ID %d: bad name %q", id, name)
 		}
@@ -20,7 +20,7 @@ func TestEveryNameHasItsID(t *testing.T) {
 	}
 }
 
-func TestRepeatedLinesStayApart(t *testing.T) {
+func TestRepeatedHeadersStaySeparate(t *testing.T) {
 	var f Fields
 	f.Append("cookie", "a=1")
 	f.Append("x-own", "one")
@@ -65,7 +65,7 @@ func TestSteadyStateAllocatesNothing(t *testing.T) {
 	}
 }
 
-func TestJoined(t *testing.T) {
+func TestJoinedCombinesRepeatedHeaders(t *testing.T) {
 	var f Fields
 	f.Append("x-a", "1")
 	f.Append("accept", "2")

@@ -65,7 +65,7 @@ const (
 	idCount
 )
 
-var names = [idCount]string{
+var namesByID = [idCount]string{
 	Host:                            "host",
 	Connection:                      "connection",
 	KeepAlive:                       "keep-alive",
@@ -124,12 +124,12 @@ var names = [idCount]string{
 
 // slots has each ID where its name's [slot] says, or in the next one that was free. Three in four are empty, so that a name that is not
 // well known is mostly told by one look at these 256 bytes, which all requests keep in the cache.
-var slots = func() (t [256]ID) {
-	for id, name := range names {
+var idTable = func() (t [256]ID) {
+	for id, name := range namesByID {
 		if name == "" {
 			continue
 		}
-		i := slot(name)
+		i := hashName(name)
 		for t[i] != Other {
 			i++
 		}
@@ -139,7 +139,7 @@ var slots = func() (t [256]ID) {
 }()
 
 // slot mixes a name's length and its last four letters: names often begin alike ("x-envoy-"), but hardly ever end alike.
-func slot(name string) uint8 {
+func hashName(name string) uint8 {
 	n := len(name)
 	if n < 4 {
 		return uint8(n) //nolint:gosec // below 4
@@ -150,8 +150,8 @@ func slot(name string) uint8 {
 
 // Lookup returns the ID of a lower-case name, or [Other].
 func Lookup(name string) ID {
-	for i := slot(name); ; i++ {
-		if id := slots[i]; id == Other || names[id] == name {
+	for i := hashName(name); ; i++ {
+		if id := idTable[i]; id == Other || namesByID[id] == name {
 			return id
 		}
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // negativeSerial makes of a root what some appliances issue: a certificate that crypto/x509 does not read.
-func negativeSerial(t *testing.T, root []byte) []byte {
+func withNegativeSerial(t *testing.T, root []byte) []byte {
 	t.Helper()
 	block, _ := pem.Decode(root)
 	der := bytes.Clone(block.Bytes)
@@ -22,18 +22,18 @@ func negativeSerial(t *testing.T, root []byte) []byte {
 		t.Fatal("no serial number in the certificate")
 	}
 	der[i+len(version3)+1] |= 0x80
-	return certPEM(der)
+	return encodeCertPEM(der)
 }
 
 // One odd root in the CA's bundle is left out and named. The others count.
-func TestOddRootIsLeftOut(t *testing.T) {
+func TestUnparsableRootIsSkipped(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	odd := negativeSerial(t, newTestCA(t, "odd", nil).pem)
-	ca.set(func() { ca.moreRoots = odd })
-	var log lines
+	odd := withNegativeSerial(t, newTestCA(t, "odd", nil).pem)
+	ca.withLock(func() { ca.extraRoots = odd })
+	var log logBuffer
 	cfg.Log = log.logger()
-	store := runSourceWith(t, cfg, NewStore(StoreOptions{Root: cfg.Root, Log: cfg.Log}))
+	store := runSourceWithStore(t, cfg, NewStore(StoreOptions{Root: cfg.Root, Log: cfg.Log}))
 	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 	for _, s := range store.Secrets() {
 		if s.Name == TrustBundle && len(s.Anchors) != 1 {
@@ -52,7 +52,7 @@ func TestOddRootIsLeftOut(t *testing.T) {
 func TestMountedCertificates(t *testing.T) {
 	t.Parallel()
 	other := newTestCA(t, "other", nil)
-	chain, key := other.issue(t, leaf{uris: []string{waypointID}})
+	chain, key := other.issue(t, leafSpec{uris: []string{waypointID}})
 	for name, c := range map[string]struct {
 		files  map[string][]byte
 		output string
@@ -87,15 +87,15 @@ func TestMountedCertificates(t *testing.T) {
 					}
 				}
 			}
-			if all := name == "all"; all != (ca.calls() == 0) {
-				t.Errorf("the CA was asked %d times", ca.calls())
+			if all := name == "all"; all != (ca.requestCount() == 0) {
+				t.Errorf("the CA was asked %d times", ca.requestCount())
 			}
 		})
 	}
 }
 
 // A root in ./etc/certs is of another CA than the one that signs: it does not verify that one.
-func TestMountedRootIsNotTheCAs(t *testing.T) {
+func TestMountedRootIsNotUsedForCA(t *testing.T) {
 	t.Parallel()
 	_, cfg := startCA(t)
 	writeFile(t, newTestCA(t, "other", nil).pem, cfg.Root, fileMountedDir, rootCertFile)
@@ -104,13 +104,13 @@ func TestMountedRootIsNotTheCAs(t *testing.T) {
 }
 
 // JWT_POLICY none: a CA that knows its clients otherwise gets no token when there is none.
-func TestNoToken(t *testing.T) {
+func TestOptionalTokenIsOmitted(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	if err := os.Remove(filepath.Join(cfg.Root, tokenFile)); err != nil {
+	if err := os.Remove(filepath.Join(cfg.Root, defaultTokenFile)); err != nil {
 		t.Fatal(err)
 	}
-	ca.set(func() { ca.token = "" })
+	ca.withLock(func() { ca.token = "" })
 	cfg.CSR.TokenOptional = true
 	store := runSource(t, cfg)
 	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })

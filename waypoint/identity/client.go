@@ -22,7 +22,7 @@ type ConnectionOptions struct {
 
 // ClientContext is a compiled UpstreamTlsContext.
 type ClientContext struct {
-	common
+	commonContext
 	sni         string
 	autoHostSNI bool
 	verifySNI   bool
@@ -36,7 +36,7 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 		return nil, err
 	}
 	c := &ClientContext{
-		common: *base, sni: ctx.GetSni(),
+		commonContext: *base, sni: ctx.GetSni(),
 		autoHostSNI: ctx.GetAutoHostSni(), verifySNI: ctx.GetAutoSniSanValidation(),
 	}
 	if c.validation == nil && c.verifySNI {
@@ -49,7 +49,7 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 // certificate and trust bundle are looked up in each handshake. Use [ClientContext.Ready] before dialling
 // to get the reason for a secret that is missing.
 func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
-	cfg := c.params.config(c.alpn)
+	cfg := c.params.baseConfig(c.alpn)
 	cfg.ServerName = c.sni
 	if c.autoHostSNI && o.HostName != "" {
 		cfg.ServerName = o.HostName
@@ -67,7 +67,7 @@ func (c *ClientContext) Config(o ConnectionOptions) *tls.Config {
 		cfg.GetClientCertificate = func(req *tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			anyCA := *req // like Envoy: during a root rotation the list of acceptable CAs may lag behind
 			anyCA.AcceptableCAs = nil
-			return c.certificate(anyCA.SupportsCertificate)
+			return c.selectCertificate(anyCA.SupportsCertificate)
 		}
 	}
 	return cfg
@@ -100,5 +100,5 @@ func (c *ClientContext) verify(cs *tls.ConnectionState, sni string, extra []stri
 	if (len(hosts) > 0 || len(extra) > 0) && v.anchors == nil {
 		return errors.New("names cannot be verified without trusted_ca")
 	}
-	return v.check(cs.PeerCertificates, x509.ExtKeyUsageServerAuth, c.store.now(), hosts, extra)
+	return v.verifyPeer(cs.PeerCertificates, x509.ExtKeyUsageServerAuth, c.store.now(), hosts, extra)
 }

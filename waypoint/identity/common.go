@@ -12,15 +12,15 @@ import (
 )
 
 // common is what server and client contexts share: a compiled CommonTlsContext.
-type common struct {
+type commonContext struct {
 	store      *Store
-	params     parameters
+	params     tlsParams
 	alpn       []string
-	certs      []*entry       // one that is given inline has an entry that no store knows
-	validation *validationRef // nil: peers are not verified
+	certs      []*secretEntry  // one that is given inline has an entry that no store knows
+	validation *verifierSource // nil: peers are not verified
 }
 
-func (e *entry) certificate() (*tls.Certificate, error) {
+func (e *secretEntry) certificate() (*tls.Certificate, error) {
 	sec, err := e.load()
 	if err != nil {
 		return nil, err
@@ -33,81 +33,81 @@ func (e *entry) certificate() (*tls.Certificate, error) {
 
 // validationRef yields the verifier in force. A context that names a secret is merged with the secret's
 // current version as Envoy does it: the secret's scalars win, lists are appended.
-type validationRef struct {
-	root  string
-	path  string
-	base  *tlsv3.CertificateValidationContext
-	fixed *verifier // set when no secret is named
-	entry *entry
-	cache atomic.Pointer[mergedVerifier]
+type verifierSource struct {
+	rootDir        string
+	fieldPath      string
+	defaultContext *tlsv3.CertificateValidationContext
+	staticVerifier *verifier // set when no secret is named
+	entry          *secretEntry
+	cache          atomic.Pointer[mergedVerifier]
 }
 
 type mergedVerifier struct {
-	from *secret
-	v    *verifier
-	err  error
+	source   *secret
+	verifier *verifier
+	err      error
 }
 
-func (r *validationRef) load() (*verifier, error) {
+func (r *verifierSource) load() (*verifier, error) {
 	if r.entry == nil {
-		return r.fixed, nil
+		return r.staticVerifier, nil
 	}
 	sec, err := r.entry.load()
 	if err != nil {
 		return nil, err
 	}
-	if c := r.cache.Load(); c != nil && c.from == sec {
-		return c.v, c.err
+	if c := r.cache.Load(); c != nil && c.source == sec {
+		return c.verifier, c.err
 	}
 	// Two handshakes may both compile; the results are equal.
-	m := &mergedVerifier{from: sec}
-	m.v, m.err = r.merge(sec)
+	m := &mergedVerifier{source: sec}
+	m.verifier, m.err = r.mergeSecret(sec)
 	r.cache.Store(m)
-	return m.v, m.err
+	return m.verifier, m.err
 }
 
-func (r *validationRef) merge(sec *secret) (*verifier, error) {
+func (r *verifierSource) mergeSecret(sec *secret) (*verifier, error) {
 	if sec.validation == nil {
 		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
 	merged := &tlsv3.CertificateValidationContext{}
-	proto.Merge(merged, r.base)
+	proto.Merge(merged, r.defaultContext)
 	proto.Merge(merged, sec.validation)
-	v, err := newVerifier(r.root, r.path, merged)
+	v, err := newVerifier(r.rootDir, r.fieldPath, merged)
 	if err != nil {
 		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
 	}
-	v.domains = sec.domains
-	if !v.verifiesAnything() {
+	v.domainRoots = sec.domainRoots
+	if !v.hasChecks() {
 		// The author meant peers to be verified and named a secret for it.
 		return nil, fmt.Errorf("secret %q has no trusted CA", sec.Name)
 	}
 	return v, nil
 }
 
-const commonPath = "common_tls_context"
+const commonFieldPath = "common_tls_context"
 
 // compileCommon compiles ctx, which is in the message outer, and requires its secrets from the store.
-func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool) (*common, error) {
-	if err := refusedFields(outer); err != nil {
+func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, server bool) (*commonContext, error) {
+	if err := checkSupportedFields(outer); err != nil {
 		return nil, err
 	}
-	c := &common{store: s, alpn: slices.Clone(ctx.GetAlpnProtocols())}
+	c := &commonContext{store: s, alpn: slices.Clone(ctx.GetAlpnProtocols())}
 	var err error
 	if c.params, err = compileParams(ctx.GetTlsParams(), server); err != nil {
 		return nil, err
 	}
 	for i, tc := range ctx.GetTlsCertificates() {
-		pair, _, err := parseTLSCertificate(s.root, fmt.Sprintf("%s.tls_certificates[%d]", commonPath, i), tc)
+		pair, _, err := parseTLSCertificate(s.rootDir, fmt.Sprintf("%s.tls_certificates[%d]", commonFieldPath, i), tc)
 		if err != nil {
 			return nil, err
 		}
-		e := &entry{}
+		e := &secretEntry{}
 		e.current.Store(&secret{certificate: pair})
 		c.certs = append(c.certs, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
-		e, err := c.require(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonPath, i), sds)
+		e, err := c.requireSecret(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonFieldPath, i), sds)
 		if err != nil {
 			return nil, err
 		}
@@ -119,46 +119,46 @@ func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, 
 	return c, nil
 }
 
-func (c *common) require(path string, sds *tlsv3.SdsSecretConfig) (*entry, error) {
+func (c *commonContext) requireSecret(path string, sds *tlsv3.SdsSecretConfig) (*secretEntry, error) {
 	if sds.GetName() == "" {
 		return nil, fieldErrorf(path, "must not be empty")
 	}
-	return c.store.lookup(sds.GetName(), true), nil
+	return c.store.getOrCreateEntry(sds.GetName(), true), nil
 }
 
-func (c *common) compileValidation(ctx *tlsv3.CommonTlsContext) (*validationRef, error) {
-	ref := &validationRef{root: c.store.root}
+func (c *commonContext) compileValidation(ctx *tlsv3.CommonTlsContext) (*verifierSource, error) {
+	ref := &verifierSource{rootDir: c.store.rootDir}
 	var sds *tlsv3.SdsSecretConfig
 	switch t := ctx.GetValidationContextType().(type) {
 	case nil:
 		return nil, nil
 	case *tlsv3.CommonTlsContext_ValidationContext:
-		ref.path, ref.base = commonPath+".validation_context", t.ValidationContext
+		ref.fieldPath, ref.defaultContext = commonFieldPath+".validation_context", t.ValidationContext
 	case *tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig:
-		ref.path, sds = commonPath+".validation_context_sds_secret_config", t.ValidationContextSdsSecretConfig
+		ref.fieldPath, sds = commonFieldPath+".validation_context_sds_secret_config", t.ValidationContextSdsSecretConfig
 	case *tlsv3.CommonTlsContext_CombinedValidationContext:
-		ref.path = commonPath + ".combined_validation_context.default_validation_context"
-		ref.base = t.CombinedValidationContext.GetDefaultValidationContext()
+		ref.fieldPath = commonFieldPath + ".combined_validation_context.default_validation_context"
+		ref.defaultContext = t.CombinedValidationContext.GetDefaultValidationContext()
 		sds = t.CombinedValidationContext.GetValidationContextSdsSecretConfig()
 		if sds == nil {
-			return nil, fieldErrorf(commonPath+".combined_validation_context.validation_context_sds_secret_config", "is missing")
+			return nil, fieldErrorf(commonFieldPath+".combined_validation_context.validation_context_sds_secret_config", "is missing")
 		}
 	default:
-		return nil, fieldErrorf(commonPath+".validation_context_type", "%T is not supported", t)
+		return nil, fieldErrorf(commonFieldPath+".validation_context_type", "%T is not supported", t)
 	}
 	if sds != nil {
-		e, err := c.require(ref.path+".name", sds)
+		e, err := c.requireSecret(ref.fieldPath+".name", sds)
 		if err != nil {
 			return nil, err
 		}
 		ref.entry = e
-		return ref, ref.checkBase()
+		return ref, ref.checkDefaultContext()
 	}
 	var err error
-	if ref.fixed, err = newVerifier(c.store.root, ref.path, ref.base); err != nil {
+	if ref.staticVerifier, err = newVerifier(c.store.rootDir, ref.fieldPath, ref.defaultContext); err != nil {
 		return nil, err
 	}
-	if !ref.fixed.verifiesAnything() {
+	if !ref.staticVerifier.hasChecks() {
 		return nil, nil
 	}
 	return ref, nil
@@ -166,22 +166,22 @@ func (c *common) compileValidation(ctx *tlsv3.CommonTlsContext) (*validationRef,
 
 // checkBase compiles the default context by itself, so that a bad matcher is refused when the
 // configuration arrives and not at the first handshake. Only the trusted CA may come later.
-func (r *validationRef) checkBase() error {
-	if r.base == nil {
+func (r *verifierSource) checkDefaultContext() error {
+	if r.defaultContext == nil {
 		return nil
 	}
-	probe := proto.Clone(r.base).(*tlsv3.CertificateValidationContext)
+	probe := proto.Clone(r.defaultContext).(*tlsv3.CertificateValidationContext)
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, still honoured
-	if _, err := newVerifier(r.root, r.path, probe); err != nil {
+	if _, err := newVerifier(r.rootDir, r.fieldPath, probe); err != nil {
 		return err
 	}
-	return new(verifier).setNames(r.path, r.base)
+	return new(verifier).setSANMatchers(r.fieldPath, r.defaultContext)
 }
 
 // Ready returns nil when every secret of the context has arrived, else the errors of those that have not.
 // Until then all its handshakes fail.
-func (c *common) Ready() error {
+func (c *commonContext) Ready() error {
 	var errs []error
 	for _, cert := range c.certs {
 		_, err := cert.certificate()
@@ -195,13 +195,13 @@ func (c *common) Ready() error {
 }
 
 // certificate picks the first certificate that suits the peer, or else the first.
-func (c *common) certificate(suits func(*tls.Certificate) error) (first *tls.Certificate, err error) {
+func (c *commonContext) selectCertificate(supports func(*tls.Certificate) error) (first *tls.Certificate, err error) {
 	for _, e := range c.certs {
 		cert, err := e.certificate()
 		if err != nil {
 			return nil, err
 		}
-		if len(c.certs) == 1 || suits(cert) == nil {
+		if len(c.certs) == 1 || supports(cert) == nil {
 			return cert, nil
 		}
 		if first == nil {
@@ -212,10 +212,10 @@ func (c *common) certificate(suits func(*tls.Certificate) error) (first *tls.Cer
 }
 
 // Peer describes the peer of a finished handshake made with this context.
-func (c *common) Peer(cs *tls.ConnectionState) Peer {
+func (c *commonContext) Peer(cs *tls.ConnectionState) Peer {
 	var local *tls.Certificate
 	if len(c.certs) > 0 {
 		local, _ = c.certs[0].certificate() // not ready any more: the local name stays empty
 	}
-	return peerOf(cs, local)
+	return peerFromState(cs, local)
 }

@@ -29,24 +29,24 @@ import (
 )
 
 // caServer answers Istio's CSR call with real certificates.
-type caServer struct {
+type fakeCAServer struct {
 	securityv1.UnimplementedIstioCertificateServiceServer
 	ca *testCA
 
-	mu        sync.Mutex
-	ttl       time.Duration
-	token     string // demanded; "": none may come
-	delay     time.Duration
-	moreRoots []byte
-	roots     *string  // sent in place of its own
-	identity  string   // issued whatever is asked for
-	fail      []error  // the next answers; nil signs
-	answer    []string // overrides the certificates
-	requests  []*securityv1.IstioCertificateRequest
-	metadata  []metadata.MD
+	mu               sync.Mutex
+	ttl              time.Duration
+	token            string // demanded; "": none may come
+	delay            time.Duration
+	extraRoots       []byte
+	rootsOverride    *string  // sent in place of its own
+	identityOverride string   // issued whatever is asked for
+	nextErrors       []error  // the next answers; nil signs
+	chainOverride    []string // overrides the certificates
+	requests         []*securityv1.IstioCertificateRequest
+	metadata         []metadata.MD
 }
 
-func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (s *fakeCAServer) CreateCertificate(ctx context.Context, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	s.mu.Lock()
 	s.requests = append(s.requests, req)
@@ -60,9 +60,9 @@ func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioC
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.fail) > 0 {
-		err := s.fail[0]
-		s.fail = s.fail[1:]
+	if len(s.nextErrors) > 0 {
+		err := s.nextErrors[0]
+		s.nextErrors = s.nextErrors[1:]
 		if err != nil {
 			return nil, err
 		}
@@ -70,8 +70,8 @@ func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioC
 	if got := md.Get("authorization"); s.token == "" && len(got) > 0 || s.token != "" && (len(got) != 1 || got[0] != "Bearer "+s.token) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
 	}
-	if s.answer != nil {
-		return &securityv1.IstioCertificateResponse{CertChain: s.answer}, nil
+	if s.chainOverride != nil {
+		return &securityv1.IstioCertificateResponse{CertChain: s.chainOverride}, nil
 	}
 	block, _ := pem.Decode([]byte(req.GetCsr()))
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
@@ -80,10 +80,10 @@ func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioC
 	}
 	var uris []string
 	for _, u := range csr.URIs {
-		uris = append(uris, cmp.Or(s.identity, u.String()))
+		uris = append(uris, cmp.Or(s.identityOverride, u.String()))
 	}
-	chain, _ := s.ca.issue(nopT{}, leaf{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
-	return &securityv1.IstioCertificateResponse{CertChain: []string{string(chain), *cmp.Or(s.roots, new(string(s.moreRoots)+string(s.ca.pem)))}}, nil
+	chain, _ := s.ca.issue(nopT{}, leafSpec{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
+	return &securityv1.IstioCertificateResponse{CertChain: []string{string(chain), *cmp.Or(s.rootsOverride, new(string(s.extraRoots)+string(s.ca.pem)))}}, nil
 }
 
 // nopT lets the server goroutine use helpers that take a testing.TB only for Helper.
@@ -91,36 +91,36 @@ type nopT struct{ testing.TB }
 
 func (nopT) Helper() {}
 
-func (s *caServer) set(f func()) {
+func (s *fakeCAServer) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
 }
 
-func (s *caServer) calls() int {
+func (s *fakeCAServer) requestCount() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.requests)
 }
 
 // startCA serves over TLS with a certificate for istiod and returns a root directory as in the container.
-func startCA(t *testing.T) (*caServer, SourceConfig) {
+func startCA(t *testing.T) (*fakeCAServer, SourceConfig) {
 	t.Helper()
 	return startCAOn(t, testutil.Must(net.Listen("tcp", "127.0.0.1:0")))
 }
 
-func startCAOn(t *testing.T, ln net.Listener) (*caServer, SourceConfig) {
+func startCAOn(t *testing.T, ln net.Listener) (*fakeCAServer, SourceConfig) {
 	t.Helper()
 	ca := newTestCA(t, "mesh", nil)
-	s := &caServer{ca: ca, ttl: time.Hour, token: "token-1"}
-	chain, key := ca.issue(t, leaf{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
+	s := &fakeCAServer{ca: ca, ttl: time.Hour, token: "token-1"}
+	chain, key := ca.issue(t, leafSpec{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
 	pair := testutil.Must(tls.X509KeyPair(chain, key))
 	srv := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&pair)))
 	securityv1.RegisterIstioCertificateServiceServer(srv, s)
 	go func() { _ = srv.Serve(ln) }()
 	t.Cleanup(srv.Stop)
 	dir := t.TempDir()
-	writeFile(t, []byte("token-1\n"), dir, tokenFile)
+	writeFile(t, []byte("token-1\n"), dir, defaultTokenFile)
 	writeFile(t, ca.pem, dir, istiodRootFile)
 	return s, SourceConfig{Root: dir, CSR: CSRConfig{
 		Address: ln.Addr().String(), ServerName: "istiod.istio-system.svc", ClusterID: "Kubernetes",
@@ -131,16 +131,16 @@ func startCAOn(t *testing.T, ln net.Listener) (*caServer, SourceConfig) {
 
 func runSource(t *testing.T, cfg SourceConfig) *Store {
 	t.Helper()
-	return runSourceWith(t, cfg, NewStore(StoreOptions{Root: cfg.Root}))
+	return runSourceWithStore(t, cfg, NewStore(StoreOptions{Root: cfg.Root}))
 }
 
-func runSourceWith(t *testing.T, cfg SourceConfig, store *Store) *Store {
+func runSourceWithStore(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	t.Helper()
-	return keepRunning(t, testutil.Must(NewSource(cfg)), store)
+	return runUntilCleanup(t, testutil.Must(NewSource(cfg)), store)
 }
 
 // keepRunning runs a source until the test ends.
-func keepRunning(t *testing.T, src Source, store *Store) *Store {
+func runUntilCleanup(t *testing.T, src Source, store *Store) *Store {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -155,7 +155,7 @@ func keepRunning(t *testing.T, src Source, store *Store) *Store {
 	return store
 }
 
-func serialOf(s *Store) string {
+func workloadSerial(s *Store) string {
 	for _, sec := range s.Secrets() {
 		if sec.Name == WorkloadCertificate && len(sec.Chain) > 0 {
 			return sec.Chain[0].SerialNumber.String()
@@ -165,11 +165,11 @@ func serialOf(s *Store) string {
 }
 
 func TestCSRAndRotation(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
-		ca, root := s.ca, s.source.root
-		ca.set(func() { ca.ttl = 3 * time.Second })
-		s.source.outputDir = outputDir(SourceConfig{Root: root, OutputDir: "out"})
-		store := keepRunning(t, s.source, s.store)
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		ca, root := s.ca, s.source.rootDir
+		ca.withLock(func() { ca.ttl = 3 * time.Second })
+		s.source.outputDir = resolveOutputDir(SourceConfig{Root: root, OutputDir: "out"})
+		store := runUntilCleanup(t, s.source, s.store)
 		testutil.WaitFor(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 
 		ca.mu.Lock()
@@ -183,18 +183,18 @@ func TestCSRAndRotation(t *testing.T) {
 		}
 
 		// A connection that outlives the certificate it was made with.
-		peer := newWorkload(t, ca.ca, clientID)
-		server := hboneServer(t, store)
-		client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
-		srv1, cli1, srvErr, _ := handshake(t, server.Config(), client)
+		peer := newWorkloadStore(t, ca.ca, clientID)
+		server := newHBONEServerContext(t, store)
+		client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
+		srv1, cli1, srvErr, _ := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
-		first := serialOf(store)
+		first := workloadSerial(store)
 		start := time.Now()
 		// The token is replaced as the kubelet does it; the next call has to carry the new one.
-		writeFile(t, []byte("token-2"), root, tokenFile)
-		ca.set(func() { ca.token = "token-2" })
-		testutil.WaitFor(t, "rotation", func() bool { return serialOf(store) != first })
+		writeFile(t, []byte("token-2"), root, defaultTokenFile)
+		ca.withLock(func() { ca.token = "token-2" })
+		testutil.WaitFor(t, "rotation", func() bool { return workloadSerial(store) != first })
 		if d := time.Since(start); d > 2800*time.Millisecond { // before the end of life
 			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
 		}
@@ -205,7 +205,7 @@ func TestCSRAndRotation(t *testing.T) {
 		if _, err := cli1.Read(make([]byte, 1)); err != nil {
 			t.Errorf("connection broke: %v", err)
 		}
-		_, _, srvErr, cliErr := handshake(t, server.Config(), client)
+		_, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 		wantError(t, cliErr, "")
 		for _, f := range []string{keyFile, certChainFile, rootCertFile} {
@@ -223,10 +223,10 @@ func TestCSRAndRotation(t *testing.T) {
 func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	t.Parallel()
 	ca, cfg := startCA(t)
-	ca.fail = []error{status.Error(codes.Unavailable, "starting"), status.Error(codes.Internal, "again")}
+	ca.nextErrors = []error{status.Error(codes.Unavailable, "starting"), status.Error(codes.Internal, "again")}
 	var seen []error
 	var mu sync.Mutex
-	cfg.CSR.Observe = func(_ time.Duration, err error) { mu.Lock(); seen = append(seen, err); mu.Unlock() }
+	cfg.CSR.OnRequestDone = func(_ time.Duration, err error) { mu.Lock(); seen = append(seen, err); mu.Unlock() }
 	start := time.Now()
 	store := runSource(t, cfg)
 	testutil.WaitFor(t, "certificate after two retriable errors", func() bool { return store.Ready(WorkloadCertificate) })
@@ -240,45 +240,45 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	}
 }
 
-func TestCSRKeepsTryingAndKeepsTheOldCertificate(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
+func TestFailedRenewalKeepsCertificate(t *testing.T) {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		ca := s.ca
 		ca.ttl = 2 * time.Second
-		ca.fail = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
-		store := keepRunning(t, s.source, s.store)
+		ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
+		store := runUntilCleanup(t, s.source, s.store)
 		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
-		first := serialOf(store)
-		ca.set(func() { ca.token = "changed" })
-		n := ca.calls()
-		testutil.WaitFor(t, "refused renewals", func() bool { return ca.calls() > n+1 })
-		if serialOf(store) != first || !store.Ready(WorkloadCertificate) {
+		first := workloadSerial(store)
+		ca.withLock(func() { ca.token = "changed" })
+		n := ca.requestCount()
+		testutil.WaitFor(t, "refused renewals", func() bool { return ca.requestCount() > n+1 })
+		if workloadSerial(store) != first || !store.Ready(WorkloadCertificate) {
 			t.Error("a failed renewal lost the old certificate")
 		}
-		ca.set(func() { ca.token = "token-1" })
-		testutil.WaitFor(t, "renewal after the CA came back", func() bool { return serialOf(store) != first })
+		ca.withLock(func() { ca.token = "token-1" })
+		testutil.WaitFor(t, "renewal after the CA came back", func() bool { return workloadSerial(store) != first })
 	})
 }
 
-func TestCSRRefusesBadAnswers(t *testing.T) {
+func TestCSRRejectsInvalidResponses(t *testing.T) {
 	ca, cfg := startCA(t)
-	src := testutil.Must(newCSRSource(withDefaults(cfg)))
+	src := testutil.Must(newCSRSource(withDiscardLogger(cfg)))
 	store := NewStore(StoreOptions{Root: cfg.Root})
 	defer store.Close()
-	other, _ := ca.ca.issue(t, leaf{uris: []string{waypointID}})
+	other, _ := ca.ca.issue(t, leafSpec{uris: []string{waypointID}})
 	for _, tc := range []struct {
-		name   string
-		answer []string
-		err    string
+		name     string
+		response []string
+		err      string
 	}{
 		{"one element", []string{string(other)}, "has 1 certificate(s)"},
 		{"another key", []string{string(other), string(ca.ca.pem)}, "private key does not match"},
 		{"no certificate", []string{"x", string(ca.ca.pem)}, "invalid response from the CA"},
 	} {
-		ca.set(func() { ca.answer = tc.answer })
+		ca.withLock(func() { ca.chainOverride = tc.response })
 		_, err := src.renew(t.Context(), store)
 		wantError(t, err, tc.err)
 	}
-	ca.set(func() { ca.answer, ca.ttl = nil, -time.Second })
+	ca.withLock(func() { ca.chainOverride, ca.ttl = nil, -time.Second })
 	_, err := src.renew(t.Context(), store)
 	wantError(t, err, "check for clock skew")
 	if store.Ready(WorkloadCertificate) {
@@ -287,32 +287,32 @@ func TestCSRRefusesBadAnswers(t *testing.T) {
 }
 
 // The revocation lists that istiod distributes are in force wherever the certificate comes from, also those that come later.
-func TestRevocationListsOfTheMesh(t *testing.T) {
+func TestMeshCRLAppliesToCAAndFileSources(t *testing.T) {
 	t.Parallel()
 	ca, fromCA := startCA(t)
 	fromFiles := SourceConfig{Root: t.TempDir(), FileMounted: true}
-	chain, key := ca.ca.issue(t, leaf{uris: []string{waypointID}})
+	chain, key := ca.ca.issue(t, leafSpec{uris: []string{waypointID}})
 	for name, content := range map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.ca.pem} {
 		writeFile(t, content, fromFiles.Root, fileMountedDir, name)
 	}
-	chain, key = ca.ca.issue(t, leaf{uris: []string{clientID}})
+	chain, key = ca.ca.issue(t, leafSpec{uris: []string{clientID}})
 	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"}, InsecureSkipVerify: true}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
-		writeFile(t, ca.ca.crl(t), cfg.Root, istiodCRLFile)
+		writeFile(t, ca.ca.issueCRL(t), cfg.Root, istiodCRLFile)
 		store := runSource(t, cfg)
 		testutil.WaitFor(t, name+": certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
-		server := hboneServer(t, store)
-		_, _, err, _ := handshake(t, server.Config(), client)
+		server := newHBONEServerContext(t, store)
+		_, _, err, _ := runHandshake(t, server.Config(), client)
 		wantError(t, err, "")
-		writeFile(t, ca.ca.crl(t, testutil.Must(parseCertificates(chain))[0].SerialNumber), cfg.Root, istiodCRLFile)
+		writeFile(t, ca.ca.issueCRL(t, testutil.Must(parseCertificates(chain))[0].SerialNumber), cfg.Root, istiodCRLFile)
 		testutil.WaitFor(t, name+": refusal of the revoked certificate", func() bool {
-			_, _, err, _ := handshake(t, server.Config(), client)
+			_, _, err, _ := runHandshake(t, server.Config(), client)
 			return err != nil && strings.Contains(err.Error(), "was revoked")
 		})
 	}
 }
 
-func withDefaults(c SourceConfig) SourceConfig {
+func withDiscardLogger(c SourceConfig) SourceConfig {
 	c.Log = NewStore(StoreOptions{}).log
 	return c
 }
@@ -324,12 +324,12 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	defer store.Close()
 	impostor := newTestCA(t, "impostor", nil)
 	writeFile(t, impostor.pem, cfg.Root, istiodRootFile)
-	src := testutil.Must(newCSRSource(withDefaults(cfg)))
+	src := testutil.Must(newCSRSource(withDiscardLogger(cfg)))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	_, err := src.renew(ctx, store)
 	wantError(t, err, "certificate signed by unknown authority")
-	if ca.calls() != 0 {
+	if ca.requestCount() != 0 {
 		t.Error("the token went to an unverified server")
 	}
 	// The root file is read again for the next attempt.
@@ -344,29 +344,29 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	wantError(t, err, "istiod.istio-system.svc, not other.svc")
 }
 
-func TestRotateAfter(t *testing.T) {
+func TestRenewalDelay(t *testing.T) {
 	c := &csrSource{CSRConfig: CSRConfig{GraceRatio: 0.5, GraceJitter: 0.01}}
 	now := time.Now()
 	for range 1000 {
-		d := c.rotateAfter(now, now.Add(24*time.Hour))
+		d := c.renewalDelay(now, now.Add(24*time.Hour))
 		if d < 11*time.Hour+45*time.Minute || d > 12*time.Hour+15*time.Minute {
 			t.Fatalf("renews after %v of 24 h; want 12 h ± 1 %%", d)
 		}
 	}
 	for n := range 20 {
-		if d := backoff(n, backoffMax); d < 250*time.Millisecond || d > 30*time.Second {
+		if d := backoffDelay(n, maxBackoff); d < 250*time.Millisecond || d > 30*time.Second {
 			t.Errorf("pause %d is %v", n, d)
 		}
 	}
 }
 
-func TestRSAKeyAndKinds(t *testing.T) {
+func TestCSRKeyTypes(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	for kind, want := range map[KeyKind]string{
 		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
-		csrPEM, keyPEM, err := newCSR(kind, testutil.Must(newCSRSource(withDefaults(SourceConfig{Root: ".", CSR: CSRConfig{
-			Address: "a:1", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}))).id)
+		csrPEM, keyPEM, err := newCSR(kind, testutil.Must(newCSRSource(withDiscardLogger(SourceConfig{Root: ".", CSR: CSRConfig{
+			Address: "a:1", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}))).spiffeID)
 		wantError(t, err, "")
 		block, _ := pem.Decode(csrPEM)
 		csr := testutil.Must(x509.ParseCertificateRequest(block.Bytes))
@@ -384,15 +384,15 @@ func TestRSAKeyAndKinds(t *testing.T) {
 			t.Errorf("%+v makes a key of %s, want %s", kind, got, want)
 		}
 		for _, e := range csr.Extensions {
-			if e.Id.Equal(subjectAltName) && !e.Critical {
+			if e.Id.Equal(oidSubjectAltName) && !e.Critical {
 				t.Error("with an empty subject the SAN has to be critical")
 			}
 		}
-		chain, _ := ca.issue(t, leaf{uris: []string{waypointID}, key: csr.PublicKey})
+		chain, _ := ca.issue(t, leafSpec{uris: []string{waypointID}, key: csr.PublicKey})
 		_, _, err = parseKeyPair(chain, keyPEM)
 		wantError(t, err, "")
 	}
-	_, err := newCSRSource(withDefaults(SourceConfig{CSR: CSRConfig{Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024}}}))
+	_, err := newCSRSource(withDiscardLogger(SourceConfig{CSR: CSRConfig{Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024}}}))
 	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
 }
 

@@ -11,11 +11,11 @@ import (
 
 // maxSecretFile bounds a secret read from disk. The largest real one, an operating system's CA bundle,
 // is about 250 KiB; a mistaken path must not fill the memory.
-const maxSecretFile = 4 << 20
+const maxSecretFileSize = 4 << 20
 
 // readFile reads a file under root: relative paths start there, absolute ones are taken as they are.
-func readFile(root, path string) ([]byte, error) {
-	path = underRoot(root, path)
+func readSecretFile(root, path string) ([]byte, error) {
+	path = resolvePath(root, path)
 	st, err := os.Stat(path)
 	if err != nil {
 		return nil, err
@@ -23,13 +23,13 @@ func readFile(root, path string) ([]byte, error) {
 	if !st.Mode().IsRegular() {
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
-	if st.Size() > maxSecretFile {
-		return nil, fmt.Errorf("%s is too large: %d bytes, but the limit for a certificate file is %d", path, st.Size(), maxSecretFile)
+	if st.Size() > maxSecretFileSize {
+		return nil, fmt.Errorf("%s is too large: %d bytes, but the limit for a certificate file is %d", path, st.Size(), maxSecretFileSize)
 	}
 	return os.ReadFile(path)
 }
 
-func underRoot(root, path string) string {
+func resolvePath(root, path string) string {
 	if filepath.IsAbs(path) {
 		return path
 	}
@@ -37,7 +37,7 @@ func underRoot(root, path string) string {
 }
 
 // dataSource returns the bytes that an envoy.config.core.v3.DataSource points to; nil when it is unset.
-func dataSource(root string, ds *corev3.DataSource) ([]byte, error) {
+func readDataSource(root string, ds *corev3.DataSource) ([]byte, error) {
 	switch s := ds.GetSpecifier().(type) {
 	case nil:
 		return nil, nil
@@ -46,7 +46,7 @@ func dataSource(root string, ds *corev3.DataSource) ([]byte, error) {
 	case *corev3.DataSource_InlineString:
 		return []byte(s.InlineString), nil
 	case *corev3.DataSource_Filename:
-		return readFile(root, s.Filename)
+		return readSecretFile(root, s.Filename)
 	case *corev3.DataSource_EnvironmentVariable:
 		v, ok := os.LookupEnv(s.EnvironmentVariable)
 		if !ok {
@@ -57,6 +57,6 @@ func dataSource(root string, ds *corev3.DataSource) ([]byte, error) {
 	return nil, errors.New("unknown data source type")
 }
 
-func inline(b []byte) *corev3.DataSource {
+func inlineDataSource(b []byte) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 }

@@ -39,7 +39,7 @@ func (k KeyKind) generate() (crypto.Signer, error) {
 	case k.ECDSA:
 		return ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	}
-	bits, err := k.check()
+	bits, err := k.validatedRSABits()
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +47,7 @@ func (k KeyKind) generate() (crypto.Signer, error) {
 }
 
 // check returns the size of the RSA key. Above 8192 bits crypto/tls refuses a peer's key, ours included.
-func (k KeyKind) check() (rsaBits int, err error) {
+func (k KeyKind) validatedRSABits() (rsaBits int, err error) {
 	bits := cmp.Or(k.RSABits, 2048)
 	if !k.ECDSA && (bits < 2048 || bits > 8192) {
 		return 0, fmt.Errorf("invalid WORKLOAD_RSA_KEY_SIZE %d: must be between 2048 and 8192", bits)
@@ -69,7 +69,7 @@ func newCSR(kind KeyKind, id *url.URL) (csrPEM, keyPEM []byte, err error) {
 		return nil, nil, fmt.Errorf("encoding the identity %s: %w", id, err)
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{
-		ExtraExtensions: []pkix.Extension{{Id: subjectAltName, Critical: true, Value: san}},
+		ExtraExtensions: []pkix.Extension{{Id: oidSubjectAltName, Critical: true, Value: san}},
 	}, key)
 	if err != nil {
 		return nil, nil, fmt.Errorf("creating the certificate request: %w", err)
@@ -108,26 +108,26 @@ var errNoCertificates = errors.New("no PEM certificate in the data")
 // parseRoots reads the certificates of a trust bundle; blocks of other kinds are skipped as OpenSSL does. A certificate that cannot
 // be read (its serial number is negative, or its key of a kind that Go does not know) is left out and named: the bundle then trusts
 // fewer peers and never more. An error says that none is left.
-func parseRoots(data []byte) (certs []*x509.Certificate, leftOut []string, err error) {
-	for i, block := range pemBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
+func parseRoots(data []byte) (certs []*x509.Certificate, skipped []string, err error) {
+	for i, block := range decodePEMBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			leftOut = append(leftOut, fmt.Sprintf("certificate %d (SHA-256 %x): %v", i+1, sha256.Sum256(block.Bytes), err))
+			skipped = append(skipped, fmt.Sprintf("certificate %d (SHA-256 %x): %v", i+1, sha256.Sum256(block.Bytes), err))
 			continue
 		}
 		certs = append(certs, c)
 	}
 	switch {
 	case len(certs) > 0:
-		return certs, leftOut, nil
-	case len(leftOut) > 0:
-		return nil, leftOut, errors.New(strings.Join(leftOut, "; "))
+		return certs, skipped, nil
+	case len(skipped) > 0:
+		return nil, skipped, errors.New(strings.Join(skipped, "; "))
 	default:
 		return nil, nil, errNoCertificates
 	}
 }
 
-func poolOf(certs []*x509.Certificate) *x509.CertPool {
+func newCertPool(certs []*x509.Certificate) *x509.CertPool {
 	pool := x509.NewCertPool()
 	for _, c := range certs {
 		pool.AddCert(c)
@@ -138,7 +138,7 @@ func poolOf(certs []*x509.Certificate) *x509.CertPool {
 // parseCRLs reads every X509 CRL block.
 func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	var lists []*x509.RevocationList
-	for _, block := range pemBlocks(data, "X509 CRL") {
+	for _, block := range decodePEMBlocks(data, "X509 CRL") {
 		l, err := x509.ParseRevocationList(block.Bytes)
 		if err != nil {
 			return nil, fmt.Errorf("revocation list %d: %w", len(lists), err)
@@ -152,7 +152,7 @@ func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 }
 
 // pemBlocks decodes the blocks of data that are of these kinds.
-func pemBlocks(data []byte, kinds ...string) (out []*pem.Block) {
+func decodePEMBlocks(data []byte, kinds ...string) (out []*pem.Block) {
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
 		if slices.Contains(kinds, block.Type) {
 			out = append(out, block)

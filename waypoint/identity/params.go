@@ -10,11 +10,11 @@ import (
 )
 
 // parameters is a compiled TlsParameters.
-type parameters struct {
-	min, max uint16
-	suites   []uint16 // TLS 1.2 only; crypto/tls fixes those of 1.3
-	curves   []tls.CurveID
-	only     []uint16 // when set, any other negotiated suite ends the connection
+type tlsParams struct {
+	minVersion, maxVersion uint16
+	cipherSuites           []uint16 // TLS 1.2 only; crypto/tls fixes those of 1.3
+	curves                 []tls.CurveID
+	allowedSuites          []uint16 // when set, any other negotiated suite ends the connection
 }
 
 // defaultCurves leaves out X25519MLKEM768, which Go prefers by default: ztunnel supports it but sends no
@@ -22,14 +22,14 @@ type parameters struct {
 // policy or ecdh_curves brings it back.
 var defaultCurves = []tls.CurveID{tls.X25519, tls.CurveP256}
 
-var curveNames = map[string]tls.CurveID{
+var curvesByName = map[string]tls.CurveID{
 	"X25519": tls.X25519, "P-256": tls.CurveP256, "P-384": tls.CurveP384, "P-521": tls.CurveP521,
 	"X25519MLKEM768": tls.X25519MLKEM768,
 }
 
 // suiteNames maps OpenSSL's names to the suites that Envoy and Go share. Suites without forward secrecy
 // (AES128-SHA and the like) are left out: Go disables them too.
-var suiteNames = map[string]uint16{
+var suitesByName = map[string]uint16{
 	"ECDHE-ECDSA-AES128-GCM-SHA256": tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256,
 	"ECDHE-RSA-AES128-GCM-SHA256":   tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 	"ECDHE-ECDSA-AES256-GCM-SHA384": tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384,
@@ -42,51 +42,51 @@ var suiteNames = map[string]uint16{
 	"ECDHE-RSA-AES256-SHA":          tls.TLS_ECDHE_RSA_WITH_AES_256_CBC_SHA,
 }
 
-var aesGCM = []uint16{
+var aesGCMSuites = []uint16{
 	tls.TLS_AES_128_GCM_SHA256, tls.TLS_AES_256_GCM_SHA384,
 	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 	tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
 }
 
-const paramsPath = "common_tls_context.tls_params"
+const paramsFieldPath = "common_tls_context.tls_params"
 
 // compileParams compiles tls_params. Unset versions mean TLS 1.2 at least, and at most 1.3 for servers and
 // 1.2 for clients, as in Envoy.
-func compileParams(p *tlsv3.TlsParameters, server bool) (parameters, error) {
-	out := parameters{min: tls.VersionTLS12, max: tls.VersionTLS12, curves: defaultCurves}
+func compileParams(p *tlsv3.TlsParameters, server bool) (tlsParams, error) {
+	out := tlsParams{minVersion: tls.VersionTLS12, maxVersion: tls.VersionTLS12, curves: defaultCurves}
 	if server {
-		out.max = tls.VersionTLS13
+		out.maxVersion = tls.VersionTLS13
 	}
 	versions := map[tlsv3.TlsParameters_TlsProtocol]uint16{
 		tlsv3.TlsParameters_TLSv1_0: tls.VersionTLS10, tlsv3.TlsParameters_TLSv1_1: tls.VersionTLS11,
 		tlsv3.TlsParameters_TLSv1_2: tls.VersionTLS12, tlsv3.TlsParameters_TLSv1_3: tls.VersionTLS13,
 	}
 	if v, ok := versions[p.GetTlsMinimumProtocolVersion()]; ok {
-		out.min = v
-		if v > out.max && p.GetTlsMaximumProtocolVersion() == tlsv3.TlsParameters_TLS_AUTO {
-			out.max = v
+		out.minVersion = v
+		if v > out.maxVersion && p.GetTlsMaximumProtocolVersion() == tlsv3.TlsParameters_TLS_AUTO {
+			out.maxVersion = v
 		}
 	}
 	if v, ok := versions[p.GetTlsMaximumProtocolVersion()]; ok {
-		out.max = v
+		out.maxVersion = v
 	}
-	if out.min > out.max {
-		return out, fieldErrorf(paramsPath, "minimum version %s is above the maximum %s", tls.VersionName(out.min), tls.VersionName(out.max))
+	if out.minVersion > out.maxVersion {
+		return out, fieldErrorf(paramsFieldPath, "minimum version %s is above the maximum %s", tls.VersionName(out.minVersion), tls.VersionName(out.maxVersion))
 	}
 	if names := p.GetEcdhCurves(); len(names) > 0 {
-		if out.curves = known(curveNames, names); len(out.curves) == 0 {
-			return out, fieldErrorf(paramsPath+".ecdh_curves", "none of %q is available", names)
+		if out.curves = lookupSupported(curvesByName, names); len(out.curves) == 0 {
+			return out, fieldErrorf(paramsFieldPath+".ecdh_curves", "none of %q is available", names)
 		}
 	}
 	// A "[A|B]" group means equal preference, which is what Go makes of the whole list.
 	if list := p.GetCipherSuites(); len(list) > 0 {
-		out.suites = known(suiteNames, strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
-		if len(out.suites) == 0 && out.min < tls.VersionTLS13 {
-			return out, fieldErrorf(paramsPath+".cipher_suites", "none of %q is available", list)
+		out.cipherSuites = lookupSupported(suitesByName, strings.FieldsFunc(strings.Join(list, "|"), func(r rune) bool { return strings.ContainsRune("[]|", r) }))
+		if len(out.cipherSuites) == 0 && out.minVersion < tls.VersionTLS13 {
+			return out, fieldErrorf(paramsFieldPath+".cipher_suites", "none of %q is available", list)
 		}
 	}
 	for _, policy := range p.GetCompliancePolicies() {
-		if err := out.comply(policy); err != nil {
+		if err := out.applyCompliancePolicy(policy); err != nil {
 			return out, err
 		}
 	}
@@ -94,7 +94,7 @@ func compileParams(p *tlsv3.TlsParameters, server bool) (parameters, error) {
 }
 
 // known returns what there is of a list. The rest is not offered.
-func known[T any](all map[string]T, names []string) (out []T) {
+func lookupSupported[T any](all map[string]T, names []string) (out []T) {
 	for _, name := range names {
 		if id, ok := all[name]; ok {
 			out = append(out, id)
@@ -106,30 +106,30 @@ func known[T any](all map[string]T, names []string) (out []T) {
 // comply narrows the parameters to FIPS_202205 (SP 800-52 Rev. 2 as Envoy and BoringSSL read it): TLS 1.2
 // and 1.3, AES-GCM with ECDHE, P-256 and P-384. crypto/tls cannot leave ChaCha20 out of TLS 1.3, so a
 // connection that ends up with it is closed after the handshake.
-func (o *parameters) comply(policy tlsv3.TlsParameters_CompliancePolicy) error {
-	const path = paramsPath + ".compliance_policies"
+func (o *tlsParams) applyCompliancePolicy(policy tlsv3.TlsParameters_CompliancePolicy) error {
+	const path = paramsFieldPath + ".compliance_policies"
 	if policy != tlsv3.TlsParameters_FIPS_202205 {
 		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
 	}
-	o.min = max(o.min, tls.VersionTLS12)
-	o.only = aesGCM
-	if len(o.suites) == 0 {
-		o.suites = aesGCM[2:]
+	o.minVersion = max(o.minVersion, tls.VersionTLS12)
+	o.allowedSuites = aesGCMSuites
+	if len(o.cipherSuites) == 0 {
+		o.cipherSuites = aesGCMSuites[2:]
 	}
-	o.suites = slices.DeleteFunc(slices.Clone(o.suites), func(id uint16) bool { return !slices.Contains(aesGCM, id) })
+	o.cipherSuites = slices.DeleteFunc(slices.Clone(o.cipherSuites), func(id uint16) bool { return !slices.Contains(aesGCMSuites, id) })
 	o.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
-	if o.min > o.max {
-		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.max))
+	if o.minVersion > o.maxVersion {
+		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.maxVersion))
 	}
 	return nil
 }
 
 // config returns the settings that servers and clients share.
-func (o *parameters) config(alpn []string) *tls.Config {
+func (o *tlsParams) baseConfig(alpn []string) *tls.Config {
 	return &tls.Config{
-		MinVersion:       o.min,
-		MaxVersion:       o.max,
-		CipherSuites:     o.suites,
+		MinVersion:       o.minVersion,
+		MaxVersion:       o.maxVersion,
+		CipherSuites:     o.cipherSuites,
 		CurvePreferences: o.curves,
 		NextProtos:       slices.Clone(alpn),
 		// Sessions are not resumed: each connection shows its certificate, so that trust that has ended
@@ -141,8 +141,8 @@ func (o *parameters) config(alpn []string) *tls.Config {
 }
 
 // checkNegotiated refuses what crypto/tls could not be told to avoid.
-func (o *parameters) checkNegotiated(cs *tls.ConnectionState) error {
-	if len(o.only) > 0 && !slices.Contains(o.only, cs.CipherSuite) {
+func (o *tlsParams) checkNegotiated(cs *tls.ConnectionState) error {
+	if len(o.allowedSuites) > 0 && !slices.Contains(o.allowedSuites, cs.CipherSuite) {
 		return fmt.Errorf("cipher suite %s is not allowed by the compliance policy", tls.CipherSuiteName(cs.CipherSuite))
 	}
 	return nil

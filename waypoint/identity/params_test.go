@@ -12,7 +12,7 @@ import (
 )
 
 // What tls_params come to: versions, curves and suites, or the error.
-func TestParameters(t *testing.T) {
+func TestCompileTLSParams(t *testing.T) {
 	for _, c := range []struct {
 		params         string
 		server, client string
@@ -41,12 +41,12 @@ func TestParameters(t *testing.T) {
 			out, err := compileParams(p, server)
 			got := fmt.Sprint(err)
 			if err == nil {
-				suites := make([]string, len(out.suites))
-				for i, id := range out.suites {
+				suites := make([]string, len(out.cipherSuites))
+				for i, id := range out.cipherSuites {
 					suites[i] = tls.CipherSuiteName(id)
 				}
 				version := func(v uint16) string { return strings.TrimPrefix(tls.VersionName(v), "TLS ") }
-				got = fmt.Sprintf("%s-%s %v %v", version(out.min), version(out.max), out.curves, suites)
+				got = fmt.Sprintf("%s-%s %v %v", version(out.minVersion), version(out.maxVersion), out.curves, suites)
 			}
 			if err == nil && got != want || !strings.Contains(got, want) {
 				t.Errorf("%s, server %v: %s, want %s", c.params, server, got, want)

@@ -26,22 +26,22 @@ type Peer struct {
 
 // peerOf reads a finished handshake. local is the certificate that was presented, which
 // [tls.ConnectionState] does not hold; nil when none was. Nothing is verified again.
-func peerOf(cs *tls.ConnectionState, local *tls.Certificate) (p Peer) {
+func peerFromState(cs *tls.ConnectionState, local *tls.Certificate) (p Peer) {
 	if local != nil && local.Leaf != nil {
-		p.LocalURISAN = identityOf(local.Leaf)
+		p.LocalURISAN = certIdentity(local.Leaf)
 	}
 	if len(cs.PeerCertificates) > 0 {
 		c := cs.PeerCertificates[0]
-		p.URISAN, p.URISANs, p.DNSSANs, p.Subject = identityOf(c), uriSANs(c), c.DNSNames, c.Subject.String()
+		p.URISAN, p.URISANs, p.DNSSANs, p.Subject = certIdentity(c), uriSANs(c), c.DNSNames, c.Subject.String()
 	}
 	return p
 }
 
 // subjectAltName is the extension's object identifier, RFC 5280 section 4.2.1.6.
-var subjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
+var oidSubjectAltName = asn1.ObjectIdentifier{2, 5, 29, 17}
 
 // uriName is the identifier octet of a uniformResourceIdentifier [6] in a subjectAltName.
-const uriName = 0x86
+const uriSANTag = 0x86
 
 // uriSANs returns the URI names of a certificate byte for byte: net/url re-encodes what it prints, and policy must compare what the
 // CA signed.
@@ -54,7 +54,7 @@ func uriSANs(c *x509.Certificate) []string {
 	}
 	var uris []string
 	for _, ext := range c.Extensions {
-		if !ext.Id.Equal(subjectAltName) {
+		if !ext.Id.Equal(oidSubjectAltName) {
 			continue
 		}
 		var names []asn1.RawValue
@@ -62,7 +62,7 @@ func uriSANs(c *x509.Certificate) []string {
 			return nil // crypto/x509 has parsed the same bytes, so this is not reached
 		}
 		for _, n := range names {
-			if n.FullBytes[0] == uriName {
+			if n.FullBytes[0] == uriSANTag {
 				uris = append(uris, string(n.Bytes))
 			}
 		}
@@ -77,7 +77,7 @@ func uriSANs(c *x509.Certificate) []string {
 	return uris
 }
 
-func identityOf(c *x509.Certificate) string {
+func certIdentity(c *x509.Certificate) string {
 	uris := uriSANs(c)
 	for _, u := range uris {
 		if strings.HasPrefix(u, "spiffe://") {

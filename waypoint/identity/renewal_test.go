@@ -23,123 +23,125 @@ import (
 )
 
 // inMemory returns a listener and the options by which a gRPC client reaches it, for tests in simulated time.
-func inMemory() (net.Listener, []grpc.DialOption) {
+func newInMemoryListener() (net.Listener, []grpc.DialOption) {
 	ln := bufconn.Listen(1 << 16)
 	return ln, []grpc.DialOption{grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return ln.DialContext(ctx) })}
 }
 
 // simulation is a source with its store, and a CA that issues certificates for an hour, in simulated time.
-type simulation struct {
-	ca     *caServer
+type csrSimulation struct {
+	ca     *fakeCAServer
 	source *csrSource
 	store  *Store
-	log    lines
+	log    logBuffer
 
 	mu       sync.Mutex
-	attempts []attempt
+	attempts []caAttempt
 }
 
 // attempt is what CSRConfig.Observe hears of a request.
-type attempt struct {
-	ended   time.Time
+type caAttempt struct {
+	endTime time.Time
 	latency time.Duration
 	code    codes.Code
 }
 
-func simulate(t *testing.T, test func(*testing.T, *simulation)) {
+func runCSRSimulation(t *testing.T, test func(*testing.T, *csrSimulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		ln, options := inMemory()
+		ln, options := newInMemoryListener()
 		ca, cfg := startCAOn(t, ln)
-		s := &simulation{ca: ca}
+		s := &csrSimulation{ca: ca}
 		cfg.Log, cfg.CSR.Address = s.log.logger(), "localhost:15012"
-		cfg.CSR.Observe = func(latency time.Duration, err error) {
+		cfg.CSR.OnRequestDone = func(latency time.Duration, err error) {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			s.attempts = append(s.attempts, attempt{time.Now(), latency, status.Code(err)})
+			s.attempts = append(s.attempts, caAttempt{time.Now(), latency, status.Code(err)})
 		}
-		s.source, s.store = testutil.Must(newCSRSource(cfg)), pollingStore(t, cfg.Root, &s.log)
+		s.source, s.store = testutil.Must(newCSRSource(cfg)), newPollingStore(t, cfg.Root, &s.log)
 		s.source.dialOptions = options
 		test(t, s)
 	})
 }
 
-func (s *simulation) observed() []attempt {
+func (s *csrSimulation) observedAttempts() []caAttempt {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Clone(s.attempts)
 }
 
 // renew asks for one certificate.
-func (s *simulation) renew(ctx context.Context) error {
+func (s *csrSimulation) renew(ctx context.Context) error {
 	_, err := s.source.renew(ctx, s.store)
 	return err
 }
 
 // An external signer waits for somebody to approve the request. The pod waits with it, says so, and asks once.
 func TestSlowCA(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
-		s.ca.set(func() { s.ca.delay = 70 * time.Second })
-		keepRunning(t, s.source, s.store)
-		pass(15*time.Second - time.Millisecond)
-		s.log.want(t)
-		pass(time.Millisecond)
-		s.log.want(t, "waiting for the CA to sign the certificate…10m0s")
-		pass(55 * time.Second)
-		wantError(t, s.store.Err(WorkloadCertificate), "")
-		if n := s.ca.calls(); n != 1 {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.ca.withLock(func() { s.ca.delay = 70 * time.Second })
+		runUntilCleanup(t, s.source, s.store)
+		advanceTime(15*time.Second - time.Millisecond)
+		s.log.wantLines(t)
+		advanceTime(time.Millisecond)
+		s.log.wantLines(t, "waiting for the CA to sign the certificate…10m0s")
+		advanceTime(55 * time.Second)
+		wantError(t, s.store.SecretError(WorkloadCertificate), "")
+		if n := s.ca.requestCount(); n != 1 {
 			t.Errorf("%d requests, want one", n)
 		}
-		if got := s.observed(); len(got) != 1 || got[0].latency != 70*time.Second {
+		if got := s.observedAttempts(); len(got) != 1 || got[0].latency != 70*time.Second {
 			t.Errorf("observed %v", got)
 		}
 	})
 }
 
 // A CA that has forgotten a request is asked again after ten minutes.
-func TestForgetfulCA(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
-		s.ca.set(func() { s.ca.delay = time.Hour })
-		keepRunning(t, s.source, s.store)
+func TestUnresponsiveCAIsRetried(t *testing.T) {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.ca.withLock(func() { s.ca.delay = time.Hour })
+		runUntilCleanup(t, s.source, s.store)
 		synctest.Wait()
-		s.ca.set(func() { s.ca.delay = 0 })
-		pass(11 * time.Minute)
-		wantError(t, s.store.Err(WorkloadCertificate), "")
-		if got := s.observed(); len(got) != 2 || got[0].latency != 10*time.Minute {
+		s.ca.withLock(func() { s.ca.delay = 0 })
+		advanceTime(11 * time.Minute)
+		wantError(t, s.store.SecretError(WorkloadCertificate), "")
+		if got := s.observedAttempts(); len(got) != 2 || got[0].latency != 10*time.Minute {
 			t.Errorf("observed %v", got)
 		}
 	})
 }
 
 // span is the least and the most that a pause with jitter may be.
-type span struct{ least, most time.Duration }
+type delayRange struct{ shortest, longest time.Duration }
 
-func (s span) has(d time.Duration) bool { return s.least <= d && d <= s.most }
+func (s delayRange) contains(d time.Duration) bool { return s.shortest <= d && d <= s.longest }
 
 // upTo is a pause between two rounds of attempts: from the half of so many seconds to all of them.
-func upTo(seconds float64) span {
+func backoffRange(seconds float64) delayRange {
 	d := time.Duration(seconds * float64(time.Second))
-	return span{d / 2, d}
+	return delayRange{d / 2, d}
 }
 
 // When the CA is asked again, by what it has answered.
-func TestPausesBetweenRequests(t *testing.T) {
+func TestCARetryDelays(t *testing.T) {
 	type step struct {
-		answer codes.Code
-		pause  span
+		wantCode codes.Code
+		pause    delayRange
 	}
-	about := func(ms time.Duration) span { return span{ms * 900 * time.Microsecond, ms * 1100 * time.Microsecond} }
+	about := func(ms time.Duration) delayRange {
+		return delayRange{ms * 900 * time.Microsecond, ms * 1100 * time.Microsecond}
+	}
 	// A round ends with the first answer, or with the fifth if the code is one that Istio retries.
 	rounds := func(code codes.Code, quick bool, seconds ...float64) (steps []step) {
 		for _, s := range seconds {
 			if quick {
 				steps = append(steps, step{code, about(100)}, step{code, about(200)}, step{code, about(400)}, step{code, about(800)})
 			}
-			steps = append(steps, step{code, upTo(s)})
+			steps = append(steps, step{code, backoffRange(s)})
 		}
 		return steps
 	}
-	signed := []step{{codes.OK, span{29*time.Minute + 23*time.Second, 30*time.Minute + 36*time.Second}}} // 49 to 51 % of an hour
+	signed := []step{{codes.OK, delayRange{29*time.Minute + 23*time.Second, 30*time.Minute + 36*time.Second}}} // 49 to 51 % of an hour
 	for name, steps := range map[string][]step{
 		"at half of each life":          slices.Concat(signed, signed),
 		"a refused token":               rounds(codes.Unauthenticated, false, 0.5, 1, 2, 4, 8, 16, 30, 30),
@@ -150,21 +152,21 @@ func TestPausesBetweenRequests(t *testing.T) {
 			rounds(codes.PermissionDenied, false, 0.5, 1, 2), signed, rounds(codes.PermissionDenied, false, 0.5, 1)),
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s *simulation) {
+			runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 				var all time.Duration
 				for _, st := range steps {
-					s.ca.set(func() { s.ca.fail = append(s.ca.fail, status.Error(st.answer, "no")) })
-					all += st.pause.most
+					s.ca.withLock(func() { s.ca.nextErrors = append(s.ca.nextErrors, status.Error(st.wantCode, "no")) })
+					all += st.pause.longest
 				}
-				keepRunning(t, s.source, s.store)
-				pass(all)
-				got := s.observed()
+				runUntilCleanup(t, s.source, s.store)
+				advanceTime(all)
+				got := s.observedAttempts()
 				if len(got) <= len(steps) {
 					t.Fatalf("%d requests, want more than %d", len(got), len(steps))
 				}
 				for i, st := range steps {
-					if pause := got[i+1].ended.Sub(got[i].ended); got[i].code != st.answer || !st.pause.has(pause) {
-						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].code, pause, st.answer, st.pause.least, st.pause.most)
+					if pause := got[i+1].endTime.Sub(got[i].endTime); got[i].code != st.wantCode || !st.pause.contains(pause) {
+						t.Errorf("answer %d is %v with a pause of %v; want %v with %v to %v", i, got[i].code, pause, st.wantCode, st.pause.shortest, st.pause.longest)
 					}
 				}
 			})
@@ -173,80 +175,80 @@ func TestPausesBetweenRequests(t *testing.T) {
 }
 
 // Proxies that began together must not ask together: pauses use all of their span, and no more.
-func TestPausesAreSpread(t *testing.T) {
+func TestJitterCoversDelayRange(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
 		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
 			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", GraceRatio: ratio, GraceJitter: jitter,
 		}}))
-		return func() time.Duration { return c.rotateAfter(now, now.Add(life)) }
+		return func() time.Duration { return c.renewalDelay(now, now.Add(life)) }
 	}
 	const h = time.Hour
 	for name, c := range map[string]struct {
 		pause func() time.Duration
-		span
+		delayRange
 	}{
-		"the first after a failure":   {func() time.Duration { return backoff(0, backoffMax) }, upTo(0.5)},
-		"after very many failures":    {func() time.Duration { return backoff(100, backoffMax) }, upTo(30)},
-		"renewal by default":          {renewal(0, 0, 100*h), span{49 * h, 51 * h}},
-		"with a fifth left":           {renewal(0.2, 0.1, 100*h), span{70 * h, 90 * h}},
-		"never after the end":         {renewal(0.1, 0.2, 100*h), span{70 * h, 100 * h}},
-		"with all of the life left":   {renewal(1, 0.1, 100*h), span{500 * time.Millisecond, 10 * h}},
-		"of a very short certificate": {renewal(0, 0, 100*time.Millisecond), span{500 * time.Millisecond, 500 * time.Millisecond}},
+		"the first after a failure":   {func() time.Duration { return backoffDelay(0, maxBackoff) }, backoffRange(0.5)},
+		"after very many failures":    {func() time.Duration { return backoffDelay(100, maxBackoff) }, backoffRange(30)},
+		"renewal by default":          {renewal(0, 0, 100*h), delayRange{49 * h, 51 * h}},
+		"with a fifth left":           {renewal(0.2, 0.1, 100*h), delayRange{70 * h, 90 * h}},
+		"never after the end":         {renewal(0.1, 0.2, 100*h), delayRange{70 * h, 100 * h}},
+		"with all of the life left":   {renewal(1, 0.1, 100*h), delayRange{500 * time.Millisecond, 10 * h}},
+		"of a very short certificate": {renewal(0, 0, 100*time.Millisecond), delayRange{500 * time.Millisecond, 500 * time.Millisecond}},
 	} {
 		pauses := make([]time.Duration, 20000)
 		for i := range pauses {
 			pauses[i] = c.pause()
 		}
 		// That none of so many falls into the first or last 200th of the span has a chance below 10^-21.
-		edge := (c.most - c.least) / 200
-		if least, most := slices.Min(pauses), slices.Max(pauses); !(span{c.least, c.least + edge}).has(least) || !(span{c.most - edge, c.most}).has(most) {
-			t.Errorf("%s: %v to %v, want %v to %v", name, least, most, c.least, c.most)
+		edge := (c.longest - c.shortest) / 200
+		if least, most := slices.Min(pauses), slices.Max(pauses); !(delayRange{c.shortest, c.shortest + edge}).contains(least) || !(delayRange{c.longest - edge, c.longest}).contains(most) {
+			t.Errorf("%s: %v to %v, want %v to %v", name, least, most, c.shortest, c.longest)
 		}
 	}
 }
 
 // The log counts failures, and says what was issued.
-func TestLogOfRequests(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
-		refused := status.Error(codes.Unauthenticated, "who are you")
-		s.ca.set(func() { s.ca.fail = []error{refused, refused} })
-		keepRunning(t, s.source, s.store)
-		pass(time.Minute)
-		s.log.want(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you", "failed to get a workload certificate…failures=2",
-			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID, statusOf(s.store, WorkloadCertificate).Chain[0].SerialNumber))
+func TestCertificateRequestLogging(t *testing.T) {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		errUnauthenticated := status.Error(codes.Unauthenticated, "who are you")
+		s.ca.withLock(func() { s.ca.nextErrors = []error{errUnauthenticated, errUnauthenticated} })
+		runUntilCleanup(t, s.source, s.store)
+		advanceTime(time.Minute)
+		s.log.wantLines(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you", "failed to get a workload certificate…failures=2",
+			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID, listedStatus(s.store, WorkloadCertificate).Chain[0].SerialNumber))
 	})
-	simulate(t, func(t *testing.T, s *simulation) {
-		s.ca.set(func() { s.ca.identity = clientID })
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.ca.withLock(func() { s.ca.identityOverride = clientID })
 		wantError(t, s.renew(t.Context()), "")
-		s.log.want(t, "a different identity…requested="+waypointID+" issued="+clientID, "certificate issued…identity="+clientID)
+		s.log.wantLines(t, "a different identity…requested="+waypointID+" issued="+clientID, "certificate issued…identity="+clientID)
 	})
-	simulate(t, func(t *testing.T, s *simulation) {
-		s.source.port = plaintextPort
-		testutil.Must(s.source.transport())
-		s.log.want(t, "WARN…connecting to the CA without TLS")
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.source.port = caPlaintextPort
+		testutil.Must(s.source.transportCredentials())
+		s.log.wantLines(t, "WARN…connecting to the CA without TLS")
 	})
 }
 
 // A source that is told to end asks no more and complains of nothing, wherever it waits.
-func TestEndOfRequests(t *testing.T) {
-	for name, prepare := range map[string]func(*caServer){
-		"for an answer":      func(ca *caServer) { ca.delay = time.Hour },
-		"for the next try":   func(ca *caServer) { ca.fail = []error{status.Error(codes.Unavailable, "no")} },
-		"for the next round": func(ca *caServer) { ca.fail = []error{status.Error(codes.Unauthenticated, "no")} },
-		"for the renewal":    func(*caServer) {},
+func TestCancelStopsCertificateRequests(t *testing.T) {
+	for name, prepare := range map[string]func(*fakeCAServer){
+		"for an answer":      func(ca *fakeCAServer) { ca.delay = time.Hour },
+		"for the next try":   func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unavailable, "no")} },
+		"for the next round": func(ca *fakeCAServer) { ca.nextErrors = []error{status.Error(codes.Unauthenticated, "no")} },
+		"for the renewal":    func(*fakeCAServer) {},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s *simulation) {
-				s.ca.set(func() { prepare(s.ca) })
+			runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+				s.ca.withLock(func() { prepare(s.ca) })
 				ctx, cancel := context.WithCancel(t.Context())
 				var before string
 				time.AfterFunc(time.Millisecond, func() { before = s.log.String(); cancel() })
 				if err := s.source.Run(ctx, s.store); !errors.Is(err, context.Canceled) {
 					t.Errorf("Run returned %v", err)
 				}
-				pass(time.Minute)
-				if n := len(s.observed()); n != 1 {
+				advanceTime(time.Minute)
+				if n := len(s.observedAttempts()); n != 1 {
 					t.Errorf("%d requests, want one", n)
 				}
 				if later := strings.TrimPrefix(s.log.String(), before); later != "" {
@@ -258,24 +260,24 @@ func TestEndOfRequests(t *testing.T) {
 }
 
 // What a request needs of files and settings. Without it the CA is not asked.
-func TestRequestsThatAreNotSent(t *testing.T) {
+func TestMissingInputsPreventCARequest(t *testing.T) {
 	for name, c := range map[string]struct {
 		prepare func(*testing.T, *csrSource)
 		err     string
 	}{
-		"no root":  {func(t *testing.T, c *csrSource) { removeFile(t, c.root, istiodRootFile) }, "no root certificate to verify the CA"},
-		"no token": {func(t *testing.T, c *csrSource) { removeFile(t, c.root, tokenFile) }, "Unavailable desc = reading the service account token"},
+		"no root":  {func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, istiodRootFile) }, "no root certificate to verify the CA"},
+		"no token": {func(t *testing.T, c *csrSource) { removeFile(t, c.rootDir, defaultTokenFile) }, "Unavailable desc = reading the service account token"},
 		"an optional token that cannot be read": {
-			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.root }, "reading the service account token"},
+			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.rootDir }, "reading the service account token"},
 		"a named root that is not there": {func(_ *testing.T, c *csrSource) { c.RootCA = "none.pem" }, "none.pem: no such file"},
 		"an address that is none":        {func(_ *testing.T, c *csrSource) { c.Address = "%zz:15012" }, `CA address "%zz:15012"`},
 		"a key that cannot be made":      {func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} }, "generating the workload key: invalid WORKLOAD_RSA_KEY_SIZE"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s *simulation) {
+			runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 				c.prepare(t, s.source)
 				wantError(t, s.renew(t.Context()), c.err)
-				if n := s.ca.calls(); n != 0 {
+				if n := s.ca.requestCount(); n != 0 {
 					t.Errorf("%d requests", n)
 				}
 			})
@@ -284,21 +286,21 @@ func TestRequestsThatAreNotSent(t *testing.T) {
 }
 
 // The token may be in another file than Istio's.
-func TestTokenFile(t *testing.T) {
+func TestCustomTokenFile(t *testing.T) {
 	ca, cfg := startCA(t)
-	ca.set(func() { ca.token = "another" })
+	ca.withLock(func() { ca.token = "another" })
 	cfg.CSR.TokenFile = "token"
 	writeFile(t, []byte("another"), cfg.Root, "token")
-	_, err := testutil.Must(newCSRSource(withDefaults(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
+	_, err := testutil.Must(newCSRSource(withDiscardLogger(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
 	wantError(t, err, "")
 }
 
 // What is not set is not sent.
-func TestPlainRequest(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
+func TestUnsetCSRMetadataIsOmitted(t *testing.T) {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
 		s.source.ClusterID, s.source.CertSigner = "", ""
 		wantError(t, s.renew(t.Context()), "")
-		s.ca.set(func() {
+		s.ca.withLock(func() {
 			if id, md := s.ca.metadata[0].Get("clusterid"), s.ca.requests[0].GetMetadata(); id != nil || md != nil {
 				t.Errorf("cluster %q, metadata %v", id, md)
 			}
@@ -307,10 +309,10 @@ func TestPlainRequest(t *testing.T) {
 }
 
 // A certificate is not taken without roots that can be used.
-func TestAnswersWithoutRoots(t *testing.T) {
+func TestCAResponseWithoutRootsIsRejected(t *testing.T) {
 	for _, roots := range []string{"rubbish", ""} {
-		simulate(t, func(t *testing.T, s *simulation) {
-			s.ca.set(func() { s.ca.roots = &roots })
+		runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+			s.ca.withLock(func() { s.ca.rootsOverride = &roots })
 			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
 			if s.store.Ready(WorkloadCertificate) {
 				t.Errorf("with the roots %q the certificate is in use", roots)
@@ -320,38 +322,38 @@ func TestAnswersWithoutRoots(t *testing.T) {
 }
 
 // The elements of an answer may or may not end their last line.
-func TestChainOfAnAnswer(t *testing.T) {
-	got := testutil.Must(splitChain([]string{"leaf", "first\n\n", "second\n", "root"}))
+func TestCAResponseNewlinesAreNormalized(t *testing.T) {
+	got := testutil.Must(parseCAResponse([]string{"leaf", "first\n\n", "second\n", "root"}))
 	if string(got.chain) != "leaf\nfirst\nsecond\n" || string(got.root) != "root" {
 		t.Errorf("chain %q, root %q", got.chain, got.root)
 	}
 }
 
 // OUTPUT_CERTS is a copy for others: the certificate is in use whether or not it can be written.
-func TestOutputOfIssuedCertificates(t *testing.T) {
-	simulate(t, func(t *testing.T, s *simulation) {
-		s.source.outputDir = filepath.Join(s.source.root, "out")
+func TestOutputCertsWritesIssuedFiles(t *testing.T) {
+	runCSRSimulation(t, func(t *testing.T, s *csrSimulation) {
+		s.source.outputDir = filepath.Join(s.source.rootDir, "out")
 		wantError(t, s.renew(t.Context()), "")
-		s.log.want(t, "certificate issued")
+		s.log.wantLines(t, "certificate issued")
 		read := func(name string) []byte { return testutil.Must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
 		pair, _, err := parseKeyPair(read(certChainFile), read(keyFile))
 		wantError(t, err, "")
-		if pair.Leaf.SerialNumber.String() != serialOf(s.store) || string(read(rootCertFile)) != string(s.ca.ca.pem) {
+		if pair.Leaf.SerialNumber.String() != workloadSerial(s.store) || string(read(rootCertFile)) != string(s.ca.ca.pem) {
 			t.Error("the files are not what is in use")
 		}
 
-		s.source.outputDir = filepath.Join(s.source.root, tokenFile)
+		s.source.outputDir = filepath.Join(s.source.rootDir, defaultTokenFile)
 		wantError(t, s.renew(t.Context()), "")
-		s.log.want(t, "failed to write certificates to OUTPUT_CERTS", "certificate issued")
+		s.log.wantLines(t, "failed to write certificates to OUTPUT_CERTS", "certificate issued")
 	})
 }
 
 // The sizes of RSA keys that peers accept.
-func TestKeySizes(t *testing.T) {
+func TestRSAKeySizeLimits(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
 		{RSABits: 2047}: "invalid WORKLOAD_RSA_KEY_SIZE 2047", {RSABits: 2048}: "", {RSABits: 8192}: "", {RSABits: 8193}: "invalid WORKLOAD_RSA_KEY_SIZE 8193", {ECDSA: true, RSABits: 1024}: "",
 	} {
-		_, err := kind.check()
+		_, err := kind.validatedRSABits()
 		wantError(t, err, want)
 	}
 }

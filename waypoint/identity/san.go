@@ -19,15 +19,15 @@ const maxRegexSize = 8 << 10
 
 // sanMatcher decides whether one certificate carries a name of the right kind that matches.
 type sanMatcher struct {
-	kinds   []tlsv3.SubjectAltNameMatcher_SanType
-	exact   string // set for exact matchers, which DNS names compare by wildcard rules
-	pattern authz.Pattern
-	text    string // for error messages
+	sanTypes    []tlsv3.SubjectAltNameMatcher_SanType
+	exact       string // set for exact matchers, which DNS names compare by wildcard rules
+	pattern     authz.Pattern
+	description string // for error messages
 }
 
 func (m sanMatcher) matches(c *x509.Certificate) bool {
-	for _, kind := range m.kinds {
-		for _, name := range namesOfKind(c, kind) {
+	for _, kind := range m.sanTypes {
+		for _, name := range sansOfType(c, kind) {
 			if m.pattern.Match(name) || kind == tlsv3.SubjectAltNameMatcher_DNS && m.exact != "" && dnsNameMatch(m.exact, name) {
 				return true
 			}
@@ -36,7 +36,7 @@ func (m sanMatcher) matches(c *x509.Certificate) bool {
 	return false
 }
 
-func namesOfKind(c *x509.Certificate, kind tlsv3.SubjectAltNameMatcher_SanType) (names []string) {
+func sansOfType(c *x509.Certificate, kind tlsv3.SubjectAltNameMatcher_SanType) (names []string) {
 	switch kind {
 	case tlsv3.SubjectAltNameMatcher_URI:
 		return uriSANs(c)
@@ -54,29 +54,29 @@ func namesOfKind(c *x509.Certificate, kind tlsv3.SubjectAltNameMatcher_SanType) 
 
 // newSANMatcher compiles one entry of match_typed_subject_alt_names.
 func newSANMatcher(path string, m *tlsv3.SubjectAltNameMatcher) (sanMatcher, error) {
-	if !slices.Contains(anySAN, m.GetSanType()) {
+	if !slices.Contains(allSANTypes, m.GetSanType()) {
 		return sanMatcher{}, fieldErrorf(path+".san_type", "%v cannot be matched; use URI, DNS, EMAIL or IP_ADDRESS", m.GetSanType())
 	}
-	return compileSAN(path+".matcher", m.GetMatcher(), m.GetSanType())
+	return compileSANMatcher(path+".matcher", m.GetMatcher(), m.GetSanType())
 }
 
 // anySAN lists the kinds that the deprecated, untyped match_subject_alt_names looks at in Envoy.
-var anySAN = []tlsv3.SubjectAltNameMatcher_SanType{
+var allSANTypes = []tlsv3.SubjectAltNameMatcher_SanType{
 	tlsv3.SubjectAltNameMatcher_DNS, tlsv3.SubjectAltNameMatcher_URI,
 	tlsv3.SubjectAltNameMatcher_EMAIL, tlsv3.SubjectAltNameMatcher_IP_ADDRESS,
 }
 
-func compileSAN(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType) (sanMatcher, error) {
-	out := sanMatcher{kinds: kinds, exact: m.GetExact()}
+func compileSANMatcher(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType) (sanMatcher, error) {
+	out := sanMatcher{sanTypes: kinds, exact: m.GetExact()}
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
-		out.pattern, out.text = authz.Exact(p.Exact), fmt.Sprintf("exact %q", p.Exact)
+		out.pattern, out.description = authz.Exact(p.Exact), fmt.Sprintf("exact %q", p.Exact)
 	case *matcherv3.StringMatcher_Prefix:
-		out.pattern, out.text = authz.Prefix(p.Prefix), fmt.Sprintf("prefix %q", p.Prefix)
+		out.pattern, out.description = authz.Prefix(p.Prefix), fmt.Sprintf("prefix %q", p.Prefix)
 	case *matcherv3.StringMatcher_Suffix:
-		out.pattern, out.text = authz.Suffix(p.Suffix), fmt.Sprintf("suffix %q", p.Suffix)
+		out.pattern, out.description = authz.Suffix(p.Suffix), fmt.Sprintf("suffix %q", p.Suffix)
 	case *matcherv3.StringMatcher_Contains:
-		out.pattern, out.text = authz.Contains(p.Contains), fmt.Sprintf("contains %q", p.Contains)
+		out.pattern, out.description = authz.Contains(p.Contains), fmt.Sprintf("contains %q", p.Contains)
 	case *matcherv3.StringMatcher_SafeRegex:
 		expr := p.SafeRegex.GetRegex()
 		if len(expr) > maxRegexSize {
@@ -86,7 +86,7 @@ func compileSAN(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectA
 		if err != nil {
 			return out, fieldErrorf(path+".safe_regex", "invalid regular expression: %v", err)
 		}
-		out.pattern, out.text = re, fmt.Sprintf("regex %q", expr)
+		out.pattern, out.description = re, fmt.Sprintf("regex %q", expr)
 	default:
 		return out, fieldErrorf(path, "must use exact, prefix, suffix, contains or safe_regex")
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 // Which names of a certificate a matcher takes: it looks at its own kind alone, and compares the whole name.
-func TestNamesOfACertificate(t *testing.T) {
-	chain, _ := newTestCA(t, "mesh", nil).issue(t, leaf{
+func TestSANMatcher(t *testing.T) {
+	chain, _ := newTestCA(t, "mesh", nil).issue(t, leafSpec{
 		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)}, uris: []string{"spiffe://td/ns/a/sa/b"},
 	})
 	c := testutil.Must(parseCertificates(chain))[0]

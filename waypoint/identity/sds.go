@@ -34,7 +34,7 @@ type sdsSource struct {
 	dialOptions []grpc.DialOption // tests connect in memory
 }
 
-const secretType = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
+const secretTypeURL = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
 
 func (s *sdsSource) String() string { return "SDS server at " + s.socket }
 
@@ -48,21 +48,21 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 	client := secretv3.NewSecretDiscoveryServiceClient(conn)
 	var streams sync.WaitGroup
 	for name, apply := range map[string]func(*tlsv3.Secret) error{
-		WorkloadCertificate: func(in *tlsv3.Secret) error { return setCertificate(store, in) },
-		TrustBundle:         func(in *tlsv3.Secret) error { return setRoots(store, in) },
+		WorkloadCertificate: func(in *tlsv3.Secret) error { return applyCertificateSecret(store, in) },
+		TrustBundle:         func(in *tlsv3.Secret) error { return applyRootsSecret(store, in) },
 	} {
 		streams.Go(func() {
 			for failures := 0; ctx.Err() == nil; failures++ {
-				got, err := s.follow(ctx, client, name, apply)
+				applied, err := s.streamSecret(ctx, client, name, apply)
 				if ctx.Err() != nil {
 					return
 				}
-				if got {
+				if applied {
 					failures = 0
 				}
-				wait := backoff(failures, backoffWaiting)
-				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", explainSDS(err))
-				_ = sleep(ctx, wait) // the loop sees its end
+				wait := backoffDelay(failures, maxStartupBackoff)
+				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", addSDSHint(err))
+				_ = sleepContext(ctx, wait) // the loop sees its end
 			}
 		})
 	}
@@ -71,7 +71,7 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 }
 
 // explainSDS says what to do about the refusals that SPIRE's agent has for a workload that is not registered.
-func explainSDS(err error) error {
+func addSDSHint(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
 		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry that selects this pod)", err)
@@ -80,35 +80,35 @@ func explainSDS(err error) error {
 }
 
 // follow keeps one secret current for as long as its stream lasts. got tells whether the server has sent one that is good.
-func (s *sdsSource) follow(ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error) (got bool, err error) {
+func (s *sdsSource) streamSecret(ctx context.Context, client secretv3.SecretDiscoveryServiceClient, name string, apply func(*tlsv3.Secret) error) (applied bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := client.StreamSecrets(ctx)
 	if err != nil {
 		return false, err
 	}
-	request := &discoveryv3.DiscoveryRequest{Node: s.node, TypeUrl: secretType, ResourceNames: []string{name}}
+	request := &discoveryv3.DiscoveryRequest{Node: s.node, TypeUrl: secretTypeURL, ResourceNames: []string{name}}
 	for {
 		if err := stream.Send(request); err != nil {
 			_, err = stream.Recv() // Send says no more than that the stream is over
-			return got, err
+			return applied, err
 		}
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err != nil {
-			return got, err
+			return applied, err
 		}
-		request = &discoveryv3.DiscoveryRequest{TypeUrl: secretType, ResourceNames: []string{name}, ResponseNonce: answer.GetNonce(), VersionInfo: request.GetVersionInfo()}
-		if err := take(answer, name, apply); err != nil {
+		request = &discoveryv3.DiscoveryRequest{TypeUrl: secretTypeURL, ResourceNames: []string{name}, ResponseNonce: response.GetNonce(), VersionInfo: request.GetVersionInfo()}
+		if err := applySDSResponse(response, name, apply); err != nil {
 			s.log.Error("failed to apply a secret from the SDS server; keeping the previous one", "secret", name, "error", err)
 			request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
 			continue
 		}
-		request.VersionInfo, got = answer.GetVersionInfo(), true
+		request.VersionInfo, applied = response.GetVersionInfo(), true
 	}
 }
 
-func take(answer *discoveryv3.DiscoveryResponse, name string, apply func(*tlsv3.Secret) error) error {
-	for _, r := range answer.GetResources() {
+func applySDSResponse(response *discoveryv3.DiscoveryResponse, name string, apply func(*tlsv3.Secret) error) error {
+	for _, r := range response.GetResources() {
 		var in tlsv3.Secret
 		if err := r.UnmarshalTo(&in); err != nil {
 			return err
@@ -120,25 +120,25 @@ func take(answer *discoveryv3.DiscoveryResponse, name string, apply func(*tlsv3.
 	return fmt.Errorf("the response does not contain secret %q", name)
 }
 
-func setCertificate(store *Store, in *tlsv3.Secret) error {
+func applyCertificateSecret(store *Store, in *tlsv3.Secret) error {
 	c := in.GetTlsCertificate()
-	chain, err := dataSource(store.root, c.GetCertificateChain())
+	chain, err := readDataSource(store.rootDir, c.GetCertificateChain())
 	if err != nil {
 		return err
 	}
-	key, err := dataSource(store.root, c.GetPrivateKey())
+	key, err := readDataSource(store.rootDir, c.GetPrivateKey())
 	if err != nil {
 		return err
 	}
-	return store.SetWorkload(chain, key)
+	return store.SetWorkloadCertificate(chain, key)
 }
 
 // setRoots takes the roots of the mesh, or with SPIFFE's validator those of several trust domains.
-func setRoots(store *Store, in *tlsv3.Secret) error {
+func applyRootsSecret(store *Store, in *tlsv3.Secret) error {
 	v := in.GetValidationContext()
 	custom := v.GetCustomValidatorConfig()
 	if custom == nil {
-		roots, err := dataSource(store.root, v.GetTrustedCa())
+		roots, err := readDataSource(store.rootDir, v.GetTrustedCa())
 		if err == nil && len(roots) == 0 {
 			err = errors.New("it contains no root certificates")
 		}
@@ -153,22 +153,22 @@ func setRoots(store *Store, in *tlsv3.Secret) error {
 	}
 	domains := map[string][]byte{}
 	for _, d := range config.GetTrustDomains() {
-		roots, err := dataSource(store.root, d.GetTrustBundle())
+		roots, err := readDataSource(store.rootDir, d.GetTrustBundle())
 		if err != nil {
 			return fmt.Errorf("trust domain %s: %w", d.GetName(), err)
 		}
 		domains[d.GetName()] = roots
 	}
-	return store.SetDomains(domains)
+	return store.SetTrustDomains(domains)
 }
 
 // socketPoll is how often a socket is looked for that is still to come.
-const socketPoll = 100 * time.Millisecond
+const socketPollInterval = 100 * time.Millisecond
 
 // external tells whether an SDS server gives this workload its certificate, and at which socket. That is so if the socket has a name of its own, if a server listens
 // there, and if the folder cannot be written to: then somebody has mounted it, as SPIFFE's CSI driver does, and its server is not there yet. A certificate of istiod would give
 // the workload another identity than its operator chose.
-func external(c SourceConfig) (socket string, is bool, err error) {
+func findSDSSocket(c SourceConfig) (socket string, found bool, err error) {
 	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
 		return "", false, fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without a directory", name, sdsSocketDir)
@@ -177,11 +177,11 @@ func external(c SourceConfig) (socket string, is bool, err error) {
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {
 		return "", false, err
 	}
-	if name != defaultSDSSocket || foreign(dir) {
+	if name != defaultSDSSocket || isReadOnlyMount(dir) {
 		return socket, true, nil
 	}
-	for end := time.Now().Add(c.SDSTimeout); ; time.Sleep(socketPoll) {
-		if listens(socket) { // a file that nobody listens on is a leftover, as Istio's agent sees it too
+	for end := time.Now().Add(c.SDSTimeout); ; time.Sleep(socketPollInterval) {
+		if isListening(socket) { // a file that nobody listens on is a leftover, as Istio's agent sees it too
 			return socket, true, nil
 		}
 		if !time.Now().Before(end) {
@@ -191,7 +191,7 @@ func external(c SourceConfig) (socket string, is bool, err error) {
 }
 
 // foreign tells whether a folder is mounted so that nobody here can write to it.
-func foreign(dir string) bool {
+func isReadOnlyMount(dir string) bool {
 	f, err := os.CreateTemp(dir, ".mine-")
 	if err != nil {
 		return errors.Is(err, syscall.EROFS)

@@ -29,17 +29,17 @@ import (
 
 // agent is an SDS server that answers as SPIRE's agent does (pkg/agent/endpoints/sdsv3): it knows the names "default" and "ROOTCA", refuses all others and every
 // workload that is not registered, sends a secret again when it has changed, and passes over requests with another nonce than its last.
-type agent struct {
+type fakeSPIREAgent struct {
 	secretv3.UnimplementedSecretDiscoveryServiceServer
-	mu         sync.Mutex
-	secrets    map[string]*tlsv3.Secret // nil: the workload is not registered
-	version    int
-	changed    chan struct{} // closed at the next change
-	acked      map[string]string
-	complaints []string
+	mu             sync.Mutex
+	secrets        map[string]*tlsv3.Secret // nil: the workload is not registered
+	version        int
+	changed        chan struct{} // closed at the next change
+	ackedVersions  map[string]string
+	protocolErrors []string
 }
 
-func (a *agent) set(secrets ...*tlsv3.Secret) {
+func (a *fakeSPIREAgent) setSecrets(secrets ...*tlsv3.Secret) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.secrets = map[string]*tlsv3.Secret{}
@@ -51,19 +51,19 @@ func (a *agent) set(secrets ...*tlsv3.Secret) {
 	a.changed = make(chan struct{})
 }
 
-func (a *agent) state() (secrets map[string]*tlsv3.Secret, version string, changed chan struct{}) {
+func (a *fakeSPIREAgent) snapshot() (secrets map[string]*tlsv3.Secret, version string, changed chan struct{}) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.secrets, fmt.Sprint(a.version), a.changed
 }
 
-func (a *agent) complain(format string, args ...any) {
+func (a *fakeSPIREAgent) recordProtocolError(format string, args ...any) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.complaints = append(a.complaints, fmt.Sprintf(format, args...))
+	a.protocolErrors = append(a.protocolErrors, fmt.Sprintf(format, args...))
 }
 
-func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
+func (a *fakeSPIREAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
 	requests, over := make(chan *discoveryv3.DiscoveryRequest), make(chan struct{})
 	go func() {
 		for {
@@ -82,7 +82,7 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 	var last *discoveryv3.DiscoveryRequest
 	var open []string // nonces of answers that the client has not spoken of yet
 	nonce, sent := "", ""
-	secrets, version, changed := a.state()
+	secrets, version, changed := a.snapshot()
 	for {
 		select {
 		case r := <-requests:
@@ -91,18 +91,18 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 				want, open = open[0], open[1:]
 			}
 			if r.GetResponseNonce() != want && nonce != "" {
-				a.complain("nonce %q, want %q", r.GetResponseNonce(), want)
+				a.recordProtocolError("nonce %q, want %q", r.GetResponseNonce(), want)
 				continue
 			}
 			if want != nonce { // a newer answer has crossed it
 				continue
 			}
 			if nonce == "" && r.GetNode().GetId() == "" {
-				a.complain("the first request does not say who asks")
+				a.recordProtocolError("the first request does not say who asks")
 			}
 			a.mu.Lock()
 			if nonce != "" && r.GetErrorDetail() == nil && r.GetVersionInfo() == sent {
-				a.acked[r.GetResourceNames()[0]] = sent
+				a.ackedVersions[r.GetResourceNames()[0]] = sent
 			}
 			a.mu.Unlock()
 			again := last == nil || !slices.Equal(last.GetResourceNames(), r.GetResourceNames())
@@ -110,29 +110,29 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 				continue
 			}
 		case <-changed:
-			if secrets, version, changed = a.state(); last == nil {
+			if secrets, version, changed = a.snapshot(); last == nil {
 				continue
 			}
 		case <-over:
 			return nil
 		}
-		answer := &discoveryv3.DiscoveryResponse{TypeUrl: last.GetTypeUrl(), VersionInfo: version, Nonce: fmt.Sprintf("%s-%d", version, time.Now().UnixNano())}
+		response := &discoveryv3.DiscoveryResponse{TypeUrl: last.GetTypeUrl(), VersionInfo: version, Nonce: fmt.Sprintf("%s-%d", version, time.Now().UnixNano())}
 		for _, name := range last.GetResourceNames() {
 			if secrets[name] == nil {
 				return status.Errorf(codes.InvalidArgument, "workload is not authorized for the requested identities %q", name)
 			}
-			answer.Resources = append(answer.Resources, testutil.Must(anypb.New(secrets[name])))
+			response.Resources = append(response.Resources, testutil.Must(anypb.New(secrets[name])))
 		}
-		if err := stream.Send(answer); err != nil {
+		if err := stream.Send(response); err != nil {
 			return err
 		}
-		nonce, sent = answer.GetNonce(), version
+		nonce, sent = response.GetNonce(), version
 		open = append(open, nonce)
 	}
 }
 
 // listen serves at a socket until the test, or the function that it returns, ends it.
-func (a *agent) listen(t *testing.T, socket string) (end func()) {
+func (a *fakeSPIREAgent) listen(t *testing.T, socket string) (end func()) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(socket), 0o750); err != nil {
 		t.Fatal(err)
@@ -145,10 +145,10 @@ func (a *agent) listen(t *testing.T, socket string) (end func()) {
 	return server.Stop
 }
 
-func bundle(domains map[string][]byte) *tlsv3.Secret {
+func newSPIFFEBundleSecret(domains map[string][]byte) *tlsv3.Secret {
 	config := &tlsv3.SPIFFECertValidatorConfig{}
 	for name, pem := range domains {
-		config.TrustDomains = append(config.TrustDomains, &tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inline(pem)})
+		config.TrustDomains = append(config.TrustDomains, &tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inlineDataSource(pem)})
 	}
 	return &tlsv3.Secret{Name: TrustBundle, Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
 		CustomValidatorConfig: &corev3.TypedExtensionConfig{Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config))},
@@ -156,11 +156,11 @@ func bundle(domains map[string][]byte) *tlsv3.Secret {
 }
 
 // SPIRE's agent gives a workload its certificate, and the next one, also after it was away.
-func TestSPIRE(t *testing.T) {
+func TestSPIRECertificateRotation(t *testing.T) {
 	dir := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
 	defer func() { _ = os.RemoveAll(dir) }()
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
-	a := &agent{changed: make(chan struct{}), acked: map[string]string{}}
+	a := &fakeSPIREAgent{changed: make(chan struct{}), ackedVersions: map[string]string{}}
 	end := a.listen(t, socket)
 	source := testutil.Must(NewSource(SourceConfig{Root: dir, Log: slog.New(slog.DiscardHandler), Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"}}))
 	store := NewStore(StoreOptions{Root: dir})
@@ -171,48 +171,48 @@ func TestSPIRE(t *testing.T) {
 
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "partner", nil)
 	issue := func() (*tlsv3.Secret, string) {
-		chain, key := ca.issue(t, leaf{uris: []string{"spiffe://mesh.example/ns/shop/sa/waypoint"}})
+		chain, key := ca.issue(t, leafSpec{uris: []string{"spiffe://mesh.example/ns/shop/sa/waypoint"}})
 		pair, _, err := parseKeyPair(chain, key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return certificateSecret(WorkloadCertificate, chain, key), pair.Leaf.SerialNumber.String()
+		return newCertificateSecret(WorkloadCertificate, chain, key), pair.Leaf.SerialNumber.String()
 	}
 	serves := func(serial string) {
 		t.Helper()
 		testutil.WaitFor(t, "certificate "+serial, func() bool {
-			e := store.lookup(WorkloadCertificate, true).current.Load()
-			return store.Err(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
+			e := store.getOrCreateEntry(WorkloadCertificate, true).current.Load()
+			return store.SecretError(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
 		})
 	}
 	// It is not registered at first.
-	roots := bundle(map[string][]byte{"mesh.example": ca.pem, "partner.example": other.pem})
+	roots := newSPIFFEBundleSecret(map[string][]byte{"mesh.example": ca.pem, "partner.example": other.pem})
 	first, serial := issue()
-	a.set(first, roots)
+	a.setSecrets(first, roots)
 	serves(serial)
 	second, serial := issue()
-	a.set(second, roots)
+	a.setSecrets(second, roots)
 	serves(serial)
 	// What cannot be used is refused, and the former one stays.
-	a.set(certificateSecret(WorkloadCertificate, []byte("nonsense"), nil), roots)
+	a.setSecrets(newCertificateSecret(WorkloadCertificate, []byte("nonsense"), nil), roots)
 	third, next := issue()
 	end() // the agent is replaced
 	serves(serial)
 	a.listen(t, socket)
-	a.set(third, roots)
+	a.setSecrets(third, roots)
 	serves(next)
 	testutil.WaitFor(t, "the newest version is confirmed", func() bool {
-		_, version, _ := a.state()
+		_, version, _ := a.snapshot()
 		a.mu.Lock()
 		defer a.mu.Unlock()
-		return a.acked[WorkloadCertificate] == version && a.acked[TrustBundle] == version
+		return a.ackedVersions[WorkloadCertificate] == version && a.ackedVersions[TrustBundle] == version
 	})
-	if len(a.complaints) > 0 {
-		t.Error(a.complaints)
+	if len(a.protocolErrors) > 0 {
+		t.Error(a.protocolErrors)
 	}
 
 	// Roots of a trust domain vouch for its own identities, and for no other's.
-	v := testutil.Must((&validationRef{root: dir, entry: store.lookup(TrustBundle, true)}).load())
+	v := testutil.Must((&verifierSource{rootDir: dir, entry: store.getOrCreateEntry(TrustBundle, true)}).load())
 	for _, c := range []struct {
 		by   *testCA
 		id   string
@@ -221,12 +221,12 @@ func TestSPIRE(t *testing.T) {
 		{ca, "spiffe://mesh.example/ns/a/sa/b", true}, {other, "spiffe://partner.example/ns/a/sa/b", true},
 		{other, "spiffe://mesh.example/ns/a/sa/b", false}, {ca, "spiffe://stranger.example/ns/a/sa/b", false},
 	} {
-		chain, key := c.by.issue(t, leaf{uris: []string{c.id}})
+		chain, key := c.by.issue(t, leafSpec{uris: []string{c.id}})
 		_, certs, err := parseKeyPair(chain, key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := v.check(certs, x509.ExtKeyUsageClientAuth, time.Now(), nil, nil); (err == nil) != c.good {
+		if err := v.verifyPeer(certs, x509.ExtKeyUsageClientAuth, time.Now(), nil, nil); (err == nil) != c.good {
 			t.Errorf("%s by %s: %v", c.id, c.by.cert.Subject, err)
 		}
 	}

@@ -21,23 +21,23 @@ const (
 )
 
 // redacted is what Envoy puts in the place of sensitive bytes.
-var redacted = []byte("[redacted]")
+var redactedBytes = []byte("[redacted]")
 
 // secret is one immutable version of a named secret.
 type secret struct {
 	SecretStatus
-	digest string // of the certificates: tells apart versions whose bytes come from files
+	certDigest string // of the certificates: tells apart versions whose bytes come from files
 
 	certificate *tls.Certificate // nil for a validation context
 
-	validation *tlsv3.CertificateValidationContext // nil for a certificate
-	leftOut    []string                            // certificates of the trust bundle that cannot be read
-	domains    domains                             // nil: all anchors vouch for everybody
+	validation   *tlsv3.CertificateValidationContext // nil for a certificate
+	skippedRoots []string                            // certificates of the trust bundle that cannot be read
+	domainRoots  trustDomainRoots                    // nil: all anchors vouch for everybody
 }
 
 // newSecret parses and checks a tls.v3.Secret. Files it points to are read now and not watched.
 func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*secret, error) {
-	if err := refusedFields(in); err != nil {
+	if err := checkSupportedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
 	s := &secret{SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)}}
@@ -50,7 +50,7 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		s.validation = in.GetValidationContext()
 		var v *verifier
 		if v, err = newVerifier(root, "validation_context", s.validation); err == nil {
-			s.Anchors, s.leftOut = v.anchorCerts, v.leftOut
+			s.Anchors, s.skippedRoots = v.anchorCerts, v.skippedRoots
 		}
 	default:
 		err = fieldErrorf("type", "%T is not supported; the secret must be a certificate or a validation context", t)
@@ -62,7 +62,7 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 	for _, c := range slices.Concat(s.Chain, s.Anchors) {
 		raw = append(raw, c.Raw)
 	}
-	s.digest = contentVersion(raw...)
+	s.certDigest = contentVersion(raw...)
 	return s, nil
 }
 
@@ -78,11 +78,11 @@ func parseTLSCertificate(root, path string, c *tlsv3.TlsCertificate) (*tls.Certi
 	if c.GetPkcs12() != nil {
 		return nil, nil, fieldErrorf(path+".pkcs12", "not supported; provide certificate_chain and private_key in PEM format")
 	}
-	chain, err := dataSource(root, c.GetCertificateChain())
+	chain, err := readDataSource(root, c.GetCertificateChain())
 	if err != nil {
 		return nil, nil, fieldErrorf(path+".certificate_chain", "%v", err)
 	}
-	key, err := dataSource(root, c.GetPrivateKey())
+	key, err := readDataSource(root, c.GetPrivateKey())
 	if err != nil {
 		return nil, nil, fieldErrorf(path+".private_key", "%v", err)
 	}
@@ -96,7 +96,7 @@ func parseTLSCertificate(root, path string, c *tlsv3.TlsCertificate) (*tls.Certi
 func redactCertificate(c *tlsv3.TlsCertificate) {
 	for _, ds := range []*corev3.DataSource{c.GetPrivateKey(), c.GetPassword(), c.GetPkcs12()} {
 		if ds != nil {
-			ds.Specifier = &corev3.DataSource_InlineBytes{InlineBytes: redacted}
+			ds.Specifier = &corev3.DataSource_InlineBytes{InlineBytes: redactedBytes}
 			ds.WatchedDirectory = nil
 		}
 	}
@@ -106,16 +106,16 @@ func redactCertificate(c *tlsv3.TlsCertificate) {
 }
 
 // certificateSecret and anchorSecret build the resources that Istio's agent would serve.
-func certificateSecret(name string, chainPEM, keyPEM []byte) *tlsv3.Secret {
+func newCertificateSecret(name string, chainPEM, keyPEM []byte) *tlsv3.Secret {
 	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
-		CertificateChain: inline(chainPEM), PrivateKey: inline(keyPEM),
+		CertificateChain: inlineDataSource(chainPEM), PrivateKey: inlineDataSource(keyPEM),
 	}}}
 }
 
-func anchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
-	ctx := &tlsv3.CertificateValidationContext{TrustedCa: inline(pem)}
+func newAnchorSecret(name string, pem, crl []byte) *tlsv3.Secret {
+	ctx := &tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(pem)}
 	if len(crl) > 0 {
-		ctx.Crl = inline(crl)
+		ctx.Crl = inlineDataSource(crl)
 	}
 	return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_ValidationContext{ValidationContext: ctx}}
 }

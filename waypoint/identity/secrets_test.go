@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func secretOf(t testing.TB, text string) *tlsv3.Secret {
+func parseSecretJSON(t testing.TB, text string) *tlsv3.Secret {
 	t.Helper()
 	m := &tlsv3.Secret{}
 	if err := protojson.Unmarshal([]byte(text), m); err != nil {
@@ -26,7 +26,7 @@ func secretOf(t testing.TB, text string) *tlsv3.Secret {
 }
 
 // subscribe returns a check of the names that a store has told since the last check.
-func subscribe(t *testing.T, s *Store) (told func(names ...string), cancel func()) {
+func recordNotifications(t *testing.T, s *Store) (wantNotified func(names ...string), cancel func()) {
 	var got []string
 	cancel = s.Subscribe(func(name string) {
 		s.Secrets() // a subscriber may use the store
@@ -42,16 +42,16 @@ func subscribe(t *testing.T, s *Store) (told func(names ...string), cancel func(
 }
 
 // Each subscriber hears of each change, until it cancels.
-func TestSubscribers(t *testing.T) {
+func TestSubscribersAreNotified(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
-	first, cancelFirst := subscribe(t, s)
-	second, _ := subscribe(t, s)
+	first, cancelFirst := recordNotifications(t, s)
+	second, _ := recordNotifications(t, s)
 	wantError(t, s.SetAnchors(a.pem), "")
 	first(TrustBundle)
 	second(TrustBundle)
 	cancelFirst()
-	third, _ := subscribe(t, s)
+	third, _ := recordNotifications(t, s)
 	wantError(t, s.SetAnchors(b.pem), "")
 	wantError(t, s.SetAnchors(b.pem), "")
 	wantError(t, s.SetAnchors([]byte("rubbish")), "no PEM certificate")
@@ -61,11 +61,11 @@ func TestSubscribers(t *testing.T) {
 }
 
 // A secret of xDS has changed if its version has, or its message, or the certificates in the files that it names.
-func TestWhatIsAChange(t *testing.T) {
+func TestSecretChangeDetection(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	now := time.Now()
 	s := NewStore(StoreOptions{Root: t.TempDir(), Now: func() time.Time { return now }})
-	told, _ := subscribe(t, s)
+	wantNotified, _ := recordNotifications(t, s)
 	for _, c := range []struct {
 		what, version, more string
 		ca                  *testCA
@@ -78,41 +78,41 @@ func TestWhatIsAChange(t *testing.T) {
 		{"another message", "2", `, "max_verify_depth": 1`, b, true},
 	} {
 		now = now.Add(time.Minute)
-		writeFile(t, c.ca.pem, s.root, "ca.pem")
-		wantError(t, s.SetXDS("roots", c.version, secretOf(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
-		if st := statusOf(s, "roots"); st.LastUpdated.Equal(now) != c.changed || st.Version != c.version || st.Warming {
+		writeFile(t, c.ca.pem, s.rootDir, "ca.pem")
+		wantError(t, s.SetXDSSecret("roots", c.version, parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"filename": "ca.pem"}`+c.more+`}}`)), "")
+		if st := listedStatus(s, "roots"); st.LastUpdated.Equal(now) != c.changed || st.Version != c.version || st.Warming {
 			t.Errorf("%s: %+v", c.what, st)
 		}
 		if c.changed {
-			told("roots")
+			wantNotified("roots")
 		}
-		told()
+		wantNotified()
 	}
 }
 
 // xDS takes away only what it has given, and a secret is listed only while it is held or required.
-func TestRemovalOfSecrets(t *testing.T) {
+func TestSecretRemoval(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	var log lines
+	var log logBuffer
 	s := NewStore(StoreOptions{Log: log.logger()})
-	s.RemoveXDS(WorkloadCertificate)
-	wantError(t, s.Err(WorkloadCertificate), "not received yet")
-	s.RemoveXDS("never sent")
-	wantError(t, s.Err("never sent"), "removed by the control plane")
-	log.want(t)
+	s.MarkXDSSecretRemoved(WorkloadCertificate)
+	wantError(t, s.SecretError(WorkloadCertificate), "not received yet")
+	s.MarkXDSSecretRemoved("never sent")
+	wantError(t, s.SecretError("never sent"), "removed by the control plane")
+	log.wantLines(t)
 
 	wantError(t, s.SetAnchors(ca.pem), "")
 	for _, name := range []string{"back again", "dropped", "kept"} {
-		wantError(t, s.SetXDS(name, "1", anchorSecret(name, ca.pem, nil)), "")
+		wantError(t, s.SetXDSSecret(name, "1", newAnchorSecret(name, ca.pem, nil)), "")
 	}
-	s.RemoveXDS("back again")
-	log.want(t, `istiod removed a secret…secret="back again"`)
-	wantError(t, s.SetXDS("back again", "2", anchorSecret("back again", ca.pem, nil)), "")
+	s.MarkXDSSecretRemoved("back again")
+	log.wantLines(t, `istiod removed a secret…secret="back again"`)
+	wantError(t, s.SetXDSSecret("back again", "2", newAnchorSecret("back again", ca.pem, nil)), "")
 
-	told, _ := subscribe(t, s)
+	wantNotified, _ := recordNotifications(t, s)
 	s.Retain([]string{"kept"})
-	told("back again", "dropped")
-	wantError(t, s.Err("back again"), "not received yet")
+	wantNotified("back again", "dropped")
+	wantError(t, s.SecretError("back again"), "not received yet")
 	var listed []string
 	for _, st := range s.Secrets() {
 		listed = append(listed, st.Name)
@@ -123,9 +123,9 @@ func TestRemovalOfSecrets(t *testing.T) {
 }
 
 // What xDS may not send as a secret.
-func TestRefusedSecrets(t *testing.T) {
+func TestInvalidXDSSecretsAreRejected(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	roots := `{"validation_context": {"trusted_ca": {"inline_string": ` + quote(ca.pem) + `}`
+	roots := `{"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}`
 	s := NewStore(StoreOptions{})
 	for _, c := range []struct{ name, text, err string }{
 		{"default", roots + `}}`, "reserved for a local secret"},
@@ -138,7 +138,7 @@ func TestRefusedSecrets(t *testing.T) {
 		{"a", `{"validation_context": {"trusted_ca": {}}}`, "trusted_ca: no PEM certificate"},
 		{"a", `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true}}}`, `provider "qat" is not available`},
 	} {
-		wantError(t, s.SetXDS(c.name, "1", secretOf(t, c.text)), c.err)
+		wantError(t, s.SetXDSSecret(c.name, "1", parseSecretJSON(t, c.text)), c.err)
 		if s.Ready(c.name) {
 			t.Errorf("%s was taken", c.text)
 		}
@@ -146,17 +146,17 @@ func TestRefusedSecrets(t *testing.T) {
 }
 
 // A provider of keys that may fall back does. The dump has neither the key nor the provider's settings, and the message that came stays whole.
-func TestDumpOfAKeyProvider(t *testing.T) {
-	chain, key := newTestCA(t, "mesh", nil).issue(t, leaf{})
+func TestKeyProviderIsRedactedInDump(t *testing.T) {
+	chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
 	const begin = `{"tls_certificate": {"private_key_provider": {"provider_name": "qat", "fallback": true`
-	certificate := `"certificate_chain": {"inline_string": ` + quote(chain) + `}`
-	in := secretOf(t, begin+`, "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}, `+certificate+`,
-		"private_key": {"inline_string": `+quote(key)+`, "watched_directory": {"path": "keys"}}}}`)
+	certificate := `"certificate_chain": {"inline_string": ` + quoteJSON(chain) + `}`
+	in := parseSecretJSON(t, begin+`, "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}, `+certificate+`,
+		"private_key": {"inline_string": `+quoteJSON(key)+`, "watched_directory": {"path": "keys"}}}}`)
 	sent := proto.Clone(in)
 	s := NewStore(StoreOptions{})
-	wantError(t, s.SetXDS("a", "1", in), "")
-	want := secretOf(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
-	if got := statusOf(s, "a").Secret; !proto.Equal(got, want) {
+	wantError(t, s.SetXDSSecret("a", "1", in), "")
+	want := parseSecretJSON(t, begin+`}, `+certificate+`, "private_key": {"inline_bytes": "W3JlZGFjdGVkXQ=="}}}`)
+	if got := listedStatus(s, "a").Secret; !proto.Equal(got, want) {
 		t.Errorf("the dump has %v", got)
 	}
 	if !proto.Equal(in, sent) {
@@ -165,7 +165,7 @@ func TestDumpOfAKeyProvider(t *testing.T) {
 }
 
 // The version of a local secret is the same in every process, and tells apart where its parts end.
-func TestVersionOfContent(t *testing.T) {
+func TestContentVersionIsStable(t *testing.T) {
 	// The first eight bytes of the SHA-256 of "1:a2:bc".
 	if got := contentVersion([]byte("a"), []byte("bc")); got != "5310a58788781ab2" {
 		t.Error(got)
@@ -173,14 +173,14 @@ func TestVersionOfContent(t *testing.T) {
 }
 
 // What ROOTCA is made of, step by step. A step that is refused leaves nothing behind.
-func TestPartsOfTheTrustBundle(t *testing.T) {
+func TestTrustBundleComposition(t *testing.T) {
 	a, b, extra := newTestCA(t, "a", nil), newTestCA(t, "b", nil), newTestCA(t, "extra", nil)
 	s := NewStore(StoreOptions{})
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
-	vouches := func(ca *testCA, id, want string) {
+	wantVerify := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := testutil.Must((&validationRef{entry: s.lookup(TrustBundle, false)}).load())
-		wantError(t, v.check(ca.certificate(t, leaf{uris: []string{id}}), x509.ExtKeyUsageClientAuth, time.Now(), nil, nil), want)
+		v := testutil.Must((&verifierSource{entry: s.getOrCreateEntry(TrustBundle, false)}).load())
+		wantError(t, v.verifyPeer(ca.issueChain(t, leafSpec{uris: []string{id}}), x509.ExtKeyUsageClientAuth, time.Now(), nil, nil), want)
 	}
 	wantError(t, s.SetCRL([]byte("x")), "no PEM revocation list")
 	wantError(t, s.SetAnchors(unended(a)), "")
@@ -188,44 +188,44 @@ func TestPartsOfTheTrustBundle(t *testing.T) {
 	wantError(t, s.SetAnchors(nil), "no PEM certificate")
 	wantError(t, s.SetExtraAnchors([]string{string(extra.pem)}), "")
 	wantRoots(t, s, TrustBundle, "a", "extra")
-	if crl := statusOf(s, TrustBundle).Secret.GetValidationContext().GetCrl(); crl != nil {
+	if crl := listedStatus(s, TrustBundle).Secret.GetValidationContext().GetCrl(); crl != nil {
 		t.Errorf("a revocation list from nowhere: %v", crl)
 	}
 
-	wantError(t, s.SetDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
+	wantError(t, s.SetTrustDomains(map[string][]byte{"one": unended(a), "two": unended(b)}), "")
 	wantRoots(t, s, TrustBundle, "a", "b")
-	vouches(a, "spiffe://one/x", "")
-	vouches(b, "spiffe://one/x", "unknown authority")
-	vouches(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
-	vouches(a, "spiffe://three/x", `no root certificates for the trust domain of "spiffe://three/x"`)
+	wantVerify(a, "spiffe://one/x", "")
+	wantVerify(b, "spiffe://one/x", "unknown authority")
+	wantVerify(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
+	wantVerify(a, "spiffe://three/x", `no root certificates for the trust domain of "spiffe://three/x"`)
 
 	// The same roots for other domains are another bundle.
-	wantError(t, s.SetDomains(map[string][]byte{"three": unended(a), "two": unended(b)}), "")
-	vouches(a, "spiffe://three/x", "")
-	vouches(a, "spiffe://one/x", "no root certificates for the trust domain")
+	wantError(t, s.SetTrustDomains(map[string][]byte{"three": unended(a), "two": unended(b)}), "")
+	wantVerify(a, "spiffe://three/x", "")
+	wantVerify(a, "spiffe://one/x", "no root certificates for the trust domain")
 
 	wantError(t, s.SetAnchors(b.pem), "")
 	wantRoots(t, s, TrustBundle, "b", "extra")
-	vouches(b, "spiffe://one/x", "")
+	wantVerify(b, "spiffe://one/x", "")
 }
 
 // Which blocks of a PEM file are roots, and what is said of those that cannot be read.
-func TestBlocksOfATrustBundle(t *testing.T) {
+func TestTrustBundlePEMParsing(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	block := func(kind string, der []byte) []byte { return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}) }
-	odd := negativeSerial(t, ca.pem)
-	certs, leftOut, err := parseRoots(slices.Concat(
+	odd := withNegativeSerial(t, ca.pem)
+	certs, skipped, err := parseRoots(slices.Concat(
 		block("PUBLIC KEY", ca.cert.Raw), ca.pem, odd, block("TRUSTED CERTIFICATE", ca.cert.Raw), block("X509 CERTIFICATE", ca.cert.Raw)))
-	if err != nil || len(certs) != 3 || len(leftOut) != 1 || !strings.HasPrefix(leftOut[0], "certificate 2 (SHA-256 ") {
-		t.Errorf("%d roots, left out %q, %v", len(certs), leftOut, err)
+	if err != nil || len(certs) != 3 || len(skipped) != 1 || !strings.HasPrefix(skipped[0], "certificate 2 (SHA-256 ") {
+		t.Errorf("%d roots, left out %q, %v", len(certs), skipped, err)
 	}
 	_, _, err = parseRoots(odd)
 	wantError(t, err, "negative serial number")
-	if lists, err := parseCRLs(slices.Concat(ca.pem, ca.crl(t))); err != nil || len(lists) != 1 {
+	if lists, err := parseCRLs(slices.Concat(ca.pem, ca.issueCRL(t))); err != nil || len(lists) != 1 {
 		t.Errorf("a list after a certificate: %d, %v", len(lists), err)
 	}
 	// A chain is whole or refused.
-	chain, key := ca.issue(t, leaf{})
+	chain, key := ca.issue(t, leafSpec{})
 	_, _, err = parseKeyPair(slices.Concat(chain, odd), key)
 	wantError(t, err, "certificate 1 of the chain")
 	pair, _, err := parseKeyPair(slices.Concat(chain, ca.pem), key)

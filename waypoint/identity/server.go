@@ -13,11 +13,11 @@ import (
 )
 
 // protocol is what clients of HBONE have to offer by ALPN. Envoy serves clients without ALPN, and guesses their protocol.
-const protocol = "h2"
+const hboneALPN = "h2"
 
 // ServerContext is a compiled DownstreamTlsContext, for the HBONE port.
 type ServerContext struct {
-	common
+	commonContext
 	requireSNI bool
 	config     *tls.Config
 }
@@ -33,23 +33,23 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	if err != nil {
 		return nil, err
 	}
-	c := &ServerContext{common: *base, requireSNI: ctx.GetRequireSni().GetValue()}
+	c := &ServerContext{commonContext: *base, requireSNI: ctx.GetRequireSni().GetValue()}
 	switch {
 	case len(c.certs) == 0:
-		return nil, fieldErrorf(commonPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
+		return nil, fieldErrorf(commonFieldPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
 		return nil, fieldErrorf("require_client_certificate", "must be true, because policies need the client's identity")
 	case c.validation == nil:
 		return nil, fieldErrorf("require_client_certificate", "requires a validation context with trusted_ca, because an unverified certificate does not prove an identity")
-	case !slices.Contains(c.alpn, protocol):
-		return nil, fieldErrorf(commonPath+".alpn_protocols", "must contain %q, but is %q", protocol, c.alpn)
+	case !slices.Contains(c.alpn, hboneALPN):
+		return nil, fieldErrorf(commonFieldPath+".alpn_protocols", "must contain %q, but is %q", hboneALPN, c.alpn)
 	}
-	c.config = c.params.config(c.alpn)
+	c.config = c.params.baseConfig(c.alpn)
 	// crypto/tls only collects the client's certificate; verify does what Envoy's validator would.
 	c.config.ClientAuth = tls.RequireAnyClientCert
-	c.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return nil, c.admit(hello) }
+	c.config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) { return nil, c.checkClientHello(hello) }
 	c.config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
-		return c.certificate(hello.SupportsCertificate)
+		return c.selectCertificate(hello.SupportsCertificate)
 	}
 	c.config.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(cs, c.store.now()) }
 	return c, nil
@@ -60,30 +60,30 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 func (c *ServerContext) Config() *tls.Config { return c.config }
 
 // admit looks at the ClientHello, before any costly computation.
-func (c *ServerContext) admit(hello *tls.ClientHelloInfo) error {
+func (c *ServerContext) checkClientHello(hello *tls.ClientHelloInfo) error {
 	if err := c.Ready(); err != nil {
 		return err
 	}
 	if c.requireSNI && hello.ServerName == "" {
 		return errors.New("client sent no SNI, but require_sni is set")
 	}
-	if !slices.Contains(hello.SupportedProtos, protocol) {
-		return fmt.Errorf("client offered ALPN %q, but %q is required", hello.SupportedProtos, protocol)
+	if !slices.Contains(hello.SupportedProtos, hboneALPN) {
+		return fmt.Errorf("client offered ALPN %q, but %q is required", hello.SupportedProtos, hboneALPN)
 	}
 	return nil
 }
 
 // Settings identifies the TLS settings and the trust bundle of a ServerContext.
 // Equal values accept the same clients.
-type Settings struct {
+type VerifySettings struct {
 	context  *ServerContext
 	verifier *verifier
 }
 
 // Settings returns the settings that c currently verifies clients with.
-func (c *ServerContext) Settings() Settings {
+func (c *ServerContext) VerifySettings() VerifySettings {
 	v, _ := c.validation.load() // Without a trust bundle, it is nil.
-	return Settings{c, v}
+	return VerifySettings{c, v}
 }
 
 // VerifyEstablished returns an error if c would reject the handshake that
@@ -105,8 +105,8 @@ func (c *ServerContext) verify(cs tls.ConnectionState, now time.Time) error {
 	if err := c.params.checkNegotiated(&cs); err != nil {
 		return err
 	}
-	if cs.NegotiatedProtocol != protocol {
-		return fmt.Errorf("negotiated ALPN %q, but %q is required", cs.NegotiatedProtocol, protocol)
+	if cs.NegotiatedProtocol != hboneALPN {
+		return fmt.Errorf("negotiated ALPN %q, but %q is required", cs.NegotiatedProtocol, hboneALPN)
 	}
 	if len(cs.PeerCertificates) == 0 {
 		return &VerifyError{Stage: "no certificate", Err: errors.New("the client sent none")}
@@ -116,11 +116,11 @@ func (c *ServerContext) verify(cs tls.ConnectionState, now time.Time) error {
 		return err
 	}
 	leaf := cs.PeerCertificates[0]
-	if err := v.check(cs.PeerCertificates, x509.ExtKeyUsageClientAuth, now, nil, nil); err != nil {
+	if err := v.verifyPeer(cs.PeerCertificates, x509.ExtKeyUsageClientAuth, now, nil, nil); err != nil {
 		return err
 	}
 	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {
-		return &VerifyError{Stage: "identity", Peer: identityOf(leaf),
+		return &VerifyError{Stage: "identity", Peer: certIdentity(leaf),
 			Err: fmt.Errorf("a SPIFFE certificate must have exactly one URI SAN, but this one has %q", uris)}
 	}
 	return nil

@@ -11,11 +11,11 @@ import (
 )
 
 // Who may connect to the HBONE port.
-func TestWhoMayConnect(t *testing.T) {
+func TestHBONEClientRequirements(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
-	s := newWorkload(t, ca, waypointID)
+	s := newWorkloadStore(t, ca, waypointID)
 	shows := func(from *testCA, names ...string) []tls.Certificate {
-		chain, key := from.issue(t, leaf{uris: names})
+		chain, key := from.issue(t, leafSpec{uris: names})
 		return []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}
 	}
 	h2 := []string{"h2"}
@@ -34,9 +34,9 @@ func TestWhoMayConnect(t *testing.T) {
 		"with a name, which is required":    {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2, ServerName: "a.example"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := testutil.Must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true`+c.also+`}`)))
+			server := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true`+c.also+`}`)))
 			c.client.InsecureSkipVerify = true //nolint:gosec // it is about the client
-			_, _, err, seen := handshake(t, server.Config(), &c.client)
+			_, _, err, seen := runHandshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
 			if (seen != nil) != (c.err != "") {
 				t.Errorf("the client sees %v", seen)
@@ -46,9 +46,9 @@ func TestWhoMayConnect(t *testing.T) {
 }
 
 // A certificate ends when it does, and trust when the first of its roots does: that is what readiness and metrics go by.
-func TestExpiry(t *testing.T) {
+func TestSecretExpiry(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
-	chain, _ := ca.issue(t, leaf{notAfter: time.Now().Add(time.Minute)})
+	chain, _ := ca.issue(t, leafSpec{notAfter: time.Now().Add(time.Minute)})
 	leafs := testutil.Must(parseCertificates(chain))
 	if end, ok := (SecretStatus{Chain: leafs}).Expiry(); !ok || !end.Equal(leafs[0].NotAfter) {
 		t.Error(end, ok)
@@ -70,15 +70,15 @@ func TestExpiry(t *testing.T) {
 }
 
 // Where a certificate's bytes may be.
-func TestDataSource(t *testing.T) {
+func TestReadDataSource(t *testing.T) {
 	root := t.TempDir()
 	writeFile(t, []byte("of a file"), root, "a.pem")
 	t.Setenv("CERTIFICATE", "of the environment")
 	for want, ds := range map[string]*corev3.DataSource{
-		"": nil, "bytes": inline([]byte("bytes")), "text": {Specifier: &corev3.DataSource_InlineString{InlineString: "text"}},
+		"": nil, "bytes": inlineDataSource([]byte("bytes")), "text": {Specifier: &corev3.DataSource_InlineString{InlineString: "text"}},
 		"of a file": {Specifier: &corev3.DataSource_Filename{Filename: "a.pem"}}, "of the environment": {Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "CERTIFICATE"}},
 	} {
-		if got, err := dataSource(root, ds); err != nil || string(got) != want {
+		if got, err := readDataSource(root, ds); err != nil || string(got) != want {
 			t.Errorf("%v: %q %v", ds, got, err)
 		}
 	}
@@ -86,7 +86,7 @@ func TestDataSource(t *testing.T) {
 		{Specifier: &corev3.DataSource_Filename{Filename: "b.pem"}}, {Specifier: &corev3.DataSource_Filename{Filename: "."}},
 		{Specifier: &corev3.DataSource_EnvironmentVariable{EnvironmentVariable: "NO_SUCH_CERTIFICATE"}},
 	} {
-		if got, err := dataSource(root, ds); err == nil {
+		if got, err := readDataSource(root, ds); err == nil {
 			t.Errorf("%v: %q", ds, got)
 		}
 	}

@@ -31,7 +31,7 @@ const (
 	defaultSDSSocket = "socket"
 	istiodRootFile   = "var/run/secrets/istio/root-cert.pem"
 	istiodCRLFile    = "var/run/secrets/istio/crl/ca-crl.pem"
-	tokenFile        = "var/run/secrets/tokens/istio-token"
+	defaultTokenFile = "var/run/secrets/tokens/istio-token"
 	systemRootsValue = "SYSTEM"
 )
 
@@ -63,53 +63,53 @@ type SourceConfig struct {
 // exist; what is mounted in ./etc/certs, whether or not FILE_MOUNTED_CERTS is set; and a CSR to the CA for the rest.
 func NewSource(c SourceConfig) (Source, error) {
 	c.Root, c.Log = cmp.Or(c.Root, "."), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
-	socket, is, err := external(c)
+	socket, useSDS, err := findSDSSocket(c)
 	if err != nil {
 		return nil, err
 	}
-	if is {
+	if useSDS {
 		return &sdsSource{socket: socket, node: c.Node, log: c.Log}, nil
 	}
-	if filesExist(filepath.Join(c.Root, credentialDir), certChainFile, keyFile, rootCertFile) {
-		return newFileSource(c, credentialDir, allFiles), nil
+	if hasNonEmptyFiles(filepath.Join(c.Root, credentialDir), certChainFile, keyFile, rootCertFile) {
+		return newFileSource(c, credentialDir, allCredentials), nil
 	}
 	mounted := filepath.Join(c.Root, fileMountedDir)
-	var there parts
-	if !sameFolder(outputDir(c), mounted) { // what this process writes itself is not mounted: it would never be renewed
-		there = parts{pair: filesExist(mounted, certChainFile, keyFile), roots: filesExist(mounted, rootCertFile)}
+	var mountedParts credentialParts
+	if !isSameDir(resolveOutputDir(c), mounted) { // what this process writes itself is not mounted: it would never be renewed
+		mountedParts = credentialParts{keyPair: hasNonEmptyFiles(mounted, certChainFile, keyFile), roots: hasNonEmptyFiles(mounted, rootCertFile)}
 	}
-	if c.FileMounted || there == allFiles {
-		return newFileSource(c, fileMountedDir, allFiles), nil
+	if c.FileMounted || mountedParts == allCredentials {
+		return newFileSource(c, fileMountedDir, allCredentials), nil
 	}
 	ca, err := newCSRSource(c)
-	if err != nil || there == (parts{}) {
+	if err != nil || mountedParts == (credentialParts{}) {
 		return ca, err
 	}
-	ca.parts = parts{pair: !there.pair, roots: !there.roots}
-	return &partlyMounted{files: newFileSource(c, fileMountedDir, there), ca: ca}, nil
+	ca.provides = credentialParts{keyPair: !mountedParts.keyPair, roots: !mountedParts.roots}
+	return &hybridSource{files: newFileSource(c, fileMountedDir, mountedParts), ca: ca}, nil
 }
 
 // parts is what a source answers for: the workload's certificate with its key, and the roots of the mesh.
-type parts struct{ pair, roots bool }
+type credentialParts struct{ keyPair, roots bool }
 
-var allFiles = parts{pair: true, roots: true}
+var allCredentials = credentialParts{keyPair: true, roots: true}
 
 // partlyMounted takes from files what is mounted, and the rest from the CA.
-type partlyMounted struct {
+type hybridSource struct {
 	files *fileSource
 	ca    *csrSource
 }
 
-func (p *partlyMounted) String() string { return p.files.String() + " and " + p.ca.String() }
+func (p *hybridSource) String() string { return p.files.String() + " and " + p.ca.String() }
 
 // Run implements [Source].
-func (p *partlyMounted) Run(ctx context.Context, store *Store) error {
-	p.files.begin(ctx, store)
+func (p *hybridSource) Run(ctx context.Context, store *Store) error {
+	p.files.loadAndWatch(ctx, store)
 	return p.ca.Run(ctx, store)
 }
 
 // listens tells whether somebody answers at a Unix socket.
-func listens(socket string) bool {
+func isListening(socket string) bool {
 	conn, err := net.DialTimeout("unix", socket, time.Second)
 	if err != nil {
 		return false
@@ -119,14 +119,14 @@ func listens(socket string) bool {
 }
 
 // sameFolder tells whether two paths lead to one folder, which is there.
-func sameFolder(a, b string) bool {
+func isSameDir(a, b string) bool {
 	first, errA := os.Stat(a)
 	second, errB := os.Stat(b)
 	return errors.Join(errA, errB) == nil && os.SameFile(first, second)
 }
 
 // filesExist tells whether all of these files are there and hold something.
-func filesExist(dir string, names ...string) bool {
+func hasNonEmptyFiles(dir string, names ...string) bool {
 	for _, n := range names {
 		if st, err := os.Stat(filepath.Join(dir, n)); err != nil || st.IsDir() || st.Size() == 0 {
 			return false
@@ -180,5 +180,5 @@ func watchCRL(root string, log *slog.Logger, store *Store) {
 		}
 	}
 	load()
-	store.files.watch([]string{path}, load)
+	store.watcher.watch([]string{path}, load)
 }

@@ -18,7 +18,7 @@ type SecretStatus struct {
 	Secret *tlsv3.Secret
 	// Warming says that the secret is required and has not arrived; Why tells the reason.
 	Warming bool
-	Why     error
+	Err     error
 	// Chain is the certificate chain, leaf first; Anchors are the trusted CAs. One of them is set.
 	Chain, Anchors []*x509.Certificate
 }
@@ -30,7 +30,7 @@ func (s SecretStatus) Expiry() (end time.Time, ok bool) {
 	case len(s.Chain) > 0:
 		return s.Chain[0].NotAfter, true
 	case len(s.Anchors) > 0:
-		return validityOf(s.Anchors).until, true
+		return commonValidity(s.Anchors).notAfter, true
 	}
 	return end, false
 }
@@ -41,28 +41,28 @@ func (s *Store) Status(name string) SecretStatus {
 	e := s.entries[name]
 	s.mu.Unlock()
 	if e == nil {
-		e = &entry{name: name}
+		e = &secretEntry{name: name}
 	}
 	return e.status()
 }
 
 // Err returns nil when name is ready, else why it is not.
-func (s *Store) Err(name string) error { return s.Status(name).Why }
+func (s *Store) SecretError(name string) error { return s.Status(name).Err }
 
 // Secrets lists every secret that is held or required, sorted by name.
 func (s *Store) Secrets() (out []SecretStatus) {
-	for _, e := range s.all() {
-		if status := e.status(); status.Why == nil || status.Warming {
+	for _, e := range s.sortedEntries() {
+		if status := e.status(); status.Err == nil || status.Warming {
 			out = append(out, status)
 		}
 	}
 	return out
 }
 
-func (e *entry) status() SecretStatus {
+func (e *secretEntry) status() SecretStatus {
 	sec, err := e.load()
 	if err != nil {
-		return SecretStatus{Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name}, Warming: e.wanted.Load(), Why: err}
+		return SecretStatus{Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name}, Warming: e.required.Load(), Err: err}
 	}
 	return sec.SecretStatus
 }

@@ -30,10 +30,10 @@ func TestXDSSecrets(t *testing.T) {
 	if s.Ready("kubernetes://ns/cred") || s.Ready("invalid://backend") || s.Ready("never-heard-of") {
 		t.Error("ready too early")
 	}
-	chain, key := ca.issue(t, leaf{dns: []string{"a"}})
-	sec := certificateSecret("kubernetes://ns/cred", chain, key)
+	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
+	sec := newCertificateSecret("kubernetes://ns/cred", chain, key)
 	for range 2 { // istiod re-sends what has not changed
-		wantError(t, s.SetXDS("kubernetes://ns/cred", "v1", sec), "")
+		wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v1", sec), "")
 		if changes.Load() != 1 {
 			t.Errorf("%d notifications for one change", changes.Load())
 		}
@@ -42,13 +42,13 @@ func TestXDSSecrets(t *testing.T) {
 		t.Error("not ready")
 	}
 
-	bad := certificateSecret("kubernetes://ns/cred", chain, []byte("no key"))
-	wantError(t, s.SetXDS("kubernetes://ns/cred", "v2", bad), `secret "kubernetes://ns/cred": tls_certificate`)
+	bad := newCertificateSecret("kubernetes://ns/cred", chain, []byte("no key"))
+	wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v2", bad), `secret "kubernetes://ns/cred": tls_certificate`)
 	if !s.Ready("kubernetes://ns/cred") {
 		t.Error("a refused update took the good version away")
 	}
-	wantError(t, s.SetXDS(TrustBundle, "v1", anchorSecret(TrustBundle, ca.pem, nil)), "reserved for a local secret")
-	wantError(t, s.SetXDS("x", "v1", &tlsv3.Secret{Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}}}), "generic_secret")
+	wantError(t, s.SetXDSSecret(TrustBundle, "v1", newAnchorSecret(TrustBundle, ca.pem, nil)), "reserved for a local secret")
+	wantError(t, s.SetXDSSecret("x", "v1", &tlsv3.Secret{Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}}}), "generic_secret")
 
 	text := protojson.Format(s.Secrets()[1].Secret)
 	if strings.Contains(text, "PRIVATE KEY") || !strings.Contains(text, "W3JlZGFjdGVkXQ==") {
@@ -61,23 +61,23 @@ func TestXDSSecrets(t *testing.T) {
 	if got := strings.Join(rows, ", "); got != "invalid://backend uninitialized, kubernetes://ns/cred v1" {
 		t.Error(got)
 	}
-	wantError(t, s.Err("invalid://backend"), "could not resolve the secret reference")
+	wantError(t, s.SecretError("invalid://backend"), "could not resolve the secret reference")
 
 	// What istiod takes back stays in use while the configuration names it.
-	s.RemoveXDS("kubernetes://ns/cred")
+	s.MarkXDSSecretRemoved("kubernetes://ns/cred")
 	s.Retain([]string{"kubernetes://ns/cred"})
-	wantError(t, s.Err("kubernetes://ns/cred"), "")
+	wantError(t, s.SecretError("kubernetes://ns/cred"), "")
 	s.Retain(nil)
-	wantError(t, s.Err("kubernetes://ns/cred"), "removed by the control plane")
+	wantError(t, s.SecretError("kubernetes://ns/cred"), "removed by the control plane")
 	if changes.Load() != 2 {
 		t.Error("the end was not told")
 	}
-	wantError(t, s.SetXDS("kubernetes://ns/cred", "v1", sec), "")
-	wantError(t, s.Err("kubernetes://ns/cred"), "")
+	wantError(t, s.SetXDSSecret("kubernetes://ns/cred", "v1", sec), "")
+	wantError(t, s.SecretError("kubernetes://ns/cred"), "")
 }
 
 func TestPrivateKeyIsNotKeptInDump(t *testing.T) {
-	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
+	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	for _, st := range s.Secrets() {
 		raw := st.Secret.String()
 		if strings.Contains(raw, "PRIVATE") {
@@ -123,15 +123,15 @@ func TestFileSecretsReload(t *testing.T) {
 	}
 	const name = "file-cert:tls/cert.pem~tls/key.pem"
 	s.Require(name)
-	wantError(t, s.Err(name), "no such file")
-	chain, key := ca.issue(t, leaf{dns: []string{"a"}})
+	wantError(t, s.SecretError(name), "no such file")
+	chain, key := ca.issue(t, leafSpec{dns: []string{"a"}})
 	writeFile(t, chain, dir, "tls/cert.pem")
 	writeFile(t, key, dir, "tls/key.pem")
 	testutil.WaitFor(t, "files appear", func() bool { return s.Ready(name) })
 	first := s.Secrets()[0].Version
 
 	// A new certificate with the old key is a state in between and must not be served.
-	chain2, key2 := ca.issue(t, leaf{dns: []string{"b"}})
+	chain2, key2 := ca.issue(t, leafSpec{dns: []string{"b"}})
 	writeFile(t, chain2, dir, "tls/cert.pem")
 	time.Sleep(100 * time.Millisecond)
 	if s.Secrets()[0].Version != first {
@@ -144,21 +144,21 @@ func TestFileSecretsReload(t *testing.T) {
 	writeFile(t, ca.pem, dir, "tls/ca.pem")
 	testutil.WaitFor(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
 	s.Require("file-cert:only")
-	wantError(t, s.Err("file-cert:only"), "invalid secret name: expected file-cert")
+	wantError(t, s.SecretError("file-cert:only"), "invalid secret name: expected file-cert")
 }
 
 func TestSystemRoots(t *testing.T) {
 	var present bool
-	for _, p := range systemBundles {
+	for _, p := range systemBundlePaths {
 		if _, err := os.Stat(p); err == nil {
 			present = true
 		}
 	}
 	s := NewStore(StoreOptions{})
 	defer s.Close()
-	s.Require(systemRoots)
-	if s.Ready(systemRoots) != present {
-		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRoots), present, s.Err(systemRoots))
+	s.Require(systemRootsName)
+	if s.Ready(systemRootsName) != present {
+		t.Errorf("ready is %v, a bundle is present: %v (%v)", s.Ready(systemRootsName), present, s.SecretError(systemRootsName))
 	}
 }
 
@@ -168,7 +168,7 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	dir := t.TempDir()
 	mount := filepath.Join(dir, credentialDir)
 	fill := func(version string) {
-		chain, key := ca.issue(t, leaf{uris: []string{waypointID}})
+		chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
 		writeFile(t, chain, mount, version, certChainFile)
 		writeFile(t, key, mount, version, keyFile)
 		writeFile(t, ca.pem, mount, version, rootCertFile)
@@ -188,19 +188,19 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 	}
 	store := runSource(t, SourceConfig{Root: dir})
 	testutil.WaitFor(t, "mounted certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
-	first := serialOf(store)
+	first := workloadSerial(store)
 	fill("..v2")
-	testutil.WaitFor(t, "replaced certificate", func() bool { return serialOf(store) != first })
+	testutil.WaitFor(t, "replaced certificate", func() bool { return workloadSerial(store) != first })
 }
 
 // A store that is closed watches nothing any more, and its secrets stay.
-func TestClosedStore(t *testing.T) {
-	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
-	writeFile(t, []byte("none"), s.root, "ca.pem")
+func TestClosedStoreKeepsSecrets(t *testing.T) {
+	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
+	writeFile(t, []byte("none"), s.rootDir, "ca.pem")
 	s.Require("file-root:ca.pem")
 	s.Close()
 	s.Close() // again is no mistake
-	<-s.files.done
+	<-s.watcher.done
 	if !s.Ready(WorkloadCertificate) {
 		t.Error("the secrets are gone")
 	}

@@ -30,7 +30,7 @@ import (
 )
 
 // Ready tells whether a secret can be used in a handshake.
-func (s *Store) Ready(name string) bool { return s.Err(name) == nil }
+func (s *Store) Ready(name string) bool { return s.SecretError(name) == nil }
 
 // testCA is a certificate authority with a key of its own.
 type testCA struct {
@@ -39,7 +39,7 @@ type testCA struct {
 	pem  []byte
 }
 
-var serials atomic.Int64
+var serialCounter atomic.Int64
 
 func newTestCA(t testing.TB, name string, parent *testCA) *testCA {
 	t.Helper()
@@ -54,22 +54,22 @@ func (ca *testCA) issuer() *testpki.Certificate {
 	return &testpki.Certificate{Leaf: ca.cert, Key: ca.key}
 }
 
-func certPEM(der []byte) []byte {
+func encodeCertPEM(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }
 
 // leaf describes a certificate to issue.
-type leaf struct {
+type leafSpec struct {
 	uris, dns []string
 	ips       []net.IP
-	san       []byte // the whole subjectAltName, in place of these
+	rawSAN    []byte // the whole subjectAltName, in place of these
 	notBefore time.Time
 	notAfter  time.Time
 	usages    []x509.ExtKeyUsage // default: server and client, as istiod's
 	key       any                // public key; default: a new one
 }
 
-func (ca *testCA) issue(t testing.TB, l leaf) (chain, key []byte) {
+func (ca *testCA) issue(t testing.TB, l leafSpec) (chain, key []byte) {
 	t.Helper()
 	template := testpki.WorkloadTemplate(l.uris...)
 	template.DNSNames, template.IPAddresses = l.dns, l.ips
@@ -78,17 +78,17 @@ func (ca *testCA) issue(t testing.TB, l leaf) (chain, key []byte) {
 	if l.usages != nil {
 		template.ExtKeyUsage = l.usages
 	}
-	if l.san != nil {
-		template.ExtraExtensions = []pkix.Extension{{Id: subjectAltName, Value: l.san}}
+	if l.rawSAN != nil {
+		template.ExtraExtensions = []pkix.Extension{{Id: oidSubjectAltName, Value: l.rawSAN}}
 	}
 	if l.key != nil {
-		return certPEM(ca.issuer().Sign(template, l.key).Raw), nil
+		return encodeCertPEM(ca.issuer().Sign(template, l.key).Raw), nil
 	}
 	c := ca.issuer().Issue(template)
 	return c.PEM(), c.KeyPEM()
 }
 
-func (ca *testCA) crl(t testing.TB, revoked ...*big.Int) []byte {
+func (ca *testCA) issueCRL(t testing.TB, revoked ...*big.Int) []byte {
 	t.Helper()
 	tmpl := &x509.RevocationList{Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour)}
 	for _, s := range revoked {
@@ -100,27 +100,27 @@ func (ca *testCA) crl(t testing.TB, revoked ...*big.Int) []byte {
 }
 
 // lines is a log that can be read while it is written.
-type lines struct {
+type logBuffer struct {
 	mu sync.Mutex
 	b  strings.Builder
 }
 
-func (l *lines) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-func (l *lines) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
-func (l *lines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+func (l *logBuffer) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
 
 // want checks what was logged since the last call: one line for each text, which has all the parts between its "…".
-func (l *lines) want(t testing.TB, texts ...string) {
+func (l *logBuffer) wantLines(t testing.TB, texts ...string) {
 	t.Helper()
 	l.mu.Lock()
 	all := l.b.String()
@@ -136,22 +136,22 @@ func (l *lines) want(t testing.TB, texts ...string) {
 }
 
 // pollingStore is a store for simulated time: it has no inotify, and reads its files again every resyncInterval.
-func pollingStore(t testing.TB, root string, log *lines) *Store {
+func newPollingStore(t testing.TB, root string, log *logBuffer) *Store {
 	s := NewStore(StoreOptions{Root: root, Log: log.logger()})
-	s.files.started = true
-	go s.files.run(nil)
+	s.watcher.started = true
+	go s.watcher.run(nil)
 	t.Cleanup(s.Close)
 	return s
 }
 
 // pass lets simulated time go by, and all that is due happen.
-func pass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // statusOf is what a store lists for a name; it is empty if the name is not listed.
-func statusOf(s *Store, name string) SecretStatus {
+func listedStatus(s *Store, name string) SecretStatus {
 	for _, st := range s.Secrets() {
 		if st.Name == name {
 			return st
@@ -164,7 +164,7 @@ func statusOf(s *Store, name string) SecretStatus {
 func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 	t.Helper()
 	var got []string
-	for _, c := range statusOf(s, name).Anchors {
+	for _, c := range listedStatus(s, name).Anchors {
 		got = append(got, c.Subject.CommonName)
 	}
 	if !slices.Equal(got, want) {
@@ -173,7 +173,7 @@ func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 }
 
 // certificate issues one, and returns it as a peer's chain.
-func (ca *testCA) certificate(t testing.TB, l leaf) []*x509.Certificate {
+func (ca *testCA) issueChain(t testing.TB, l leafSpec) []*x509.Certificate {
 	t.Helper()
 	chain, _ := ca.issue(t, l)
 	return testutil.Must(parseCertificates(chain))
@@ -188,9 +188,9 @@ func removeFile(t testing.TB, path ...string) {
 
 // parseCertificates reads certificates, all of them.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {
-	certs, leftOut, err := parseRoots(data)
-	if err == nil && len(leftOut) > 0 {
-		err = errors.New(leftOut[0])
+	certs, skipped, err := parseRoots(data)
+	if err == nil && len(skipped) > 0 {
+		err = errors.New(skipped[0])
 	}
 	return certs, err
 }
@@ -207,7 +207,7 @@ func writeFile(t testing.TB, data []byte, path ...string) {
 }
 
 // hboneServer and hboneClient are the contexts that a real istiod sends for HBONE.
-const hboneCommon = `"common_tls_context": {
+const hboneCommonContextJSON = `"common_tls_context": {
   "tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_3"},
   "tls_certificate_sds_secret_configs": [{"name": "default", "sds_config": {"api_config_source": {"api_type": "GRPC",
     "transport_api_version": "V3", "grpc_services": [{"envoy_grpc": {"cluster_name": "sds-grpc"}}],
@@ -217,7 +217,7 @@ const hboneCommon = `"common_tls_context": {
     "validation_context_sds_secret_config": {"name": "ROOTCA", "sds_config": {"ads": {}, "resource_api_version": "V3"}}},
   "alpn_protocols": ["h2"]}`
 
-func downstream(t testing.TB, text string) *tlsv3.DownstreamTlsContext {
+func parseDownstreamContext(t testing.TB, text string) *tlsv3.DownstreamTlsContext {
 	t.Helper()
 	m := &tlsv3.DownstreamTlsContext{}
 	if err := protojson.Unmarshal([]byte(text), m); err != nil {
@@ -226,7 +226,7 @@ func downstream(t testing.TB, text string) *tlsv3.DownstreamTlsContext {
 	return m
 }
 
-func upstream(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
+func parseUpstreamContext(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 	t.Helper()
 	m := &tlsv3.UpstreamTlsContext{}
 	if err := protojson.Unmarshal([]byte(text), m); err != nil {
@@ -236,12 +236,12 @@ func upstream(t testing.TB, text string) *tlsv3.UpstreamTlsContext {
 }
 
 // newWorkload returns a store that holds a certificate for id and trusts ca.
-func newWorkload(t testing.TB, ca *testCA, id string) *Store {
+func newWorkloadStore(t testing.TB, ca *testCA, id string) *Store {
 	t.Helper()
 	s := NewStore(StoreOptions{Root: t.TempDir()})
 	t.Cleanup(s.Close)
-	chain, key := ca.issue(t, leaf{uris: []string{id}})
-	if err := s.SetWorkload(chain, key); err != nil {
+	chain, key := ca.issue(t, leafSpec{uris: []string{id}})
+	if err := s.SetWorkloadCertificate(chain, key); err != nil {
 		t.Fatal(err)
 	}
 	if err := s.SetAnchors(ca.pem); err != nil {
@@ -252,7 +252,7 @@ func newWorkload(t testing.TB, ca *testCA, id string) *Store {
 
 // handshake runs one over loopback TCP and returns both sides' errors. The client's error counts the
 // first read too: in TLS 1.3 a client learns only then that its certificate was refused.
-func handshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn, srvErr, cliErr error) {
+func runHandshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn, srvErr, cliErr error) {
 	t.Helper()
 	ln := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))
 	defer func() { _ = ln.Close() }()

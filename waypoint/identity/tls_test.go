@@ -17,36 +17,36 @@ const (
 	clientID   = "spiffe://cluster.local/ns/app/sa/client"
 )
 
-func hboneServer(t testing.TB, s *Store) *ServerContext {
+func newHBONEServerContext(t testing.TB, s *Store) *ServerContext {
 	t.Helper()
-	return testutil.Must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true}`)))
+	return testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)))
 }
 
-func TestHBONEServerDecidesByCertificate(t *testing.T) {
+func TestHBONEServerVerifiesCertificate(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
-	server := hboneServer(t, newWorkload(t, ca, waypointID))
+	server := newHBONEServerContext(t, newWorkloadStore(t, ca, waypointID))
 	for _, tc := range []struct {
 		name string
 		ca   *testCA
-		leaf leaf
+		leaf leafSpec
 		cfg  func(*tls.Config)
 		err  string
 	}{
-		{name: "good", ca: ca, leaf: leaf{uris: []string{clientID}}},
-		{name: "no extended key usage serves all roles", ca: ca, leaf: leaf{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}}},
-		{name: "wrong trust domain", ca: ca, leaf: leaf{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
+		{name: "good", ca: ca, leaf: leafSpec{uris: []string{clientID}}},
+		{name: "no extended key usage serves all roles", ca: ca, leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}}},
+		{name: "wrong trust domain", ca: ca, leaf: leafSpec{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
 			err: `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`},
-		{name: "trust domain as a prefix only", ca: ca, leaf: leaf{uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"}}, err: "subject alternative names"},
-		{name: "DNS name instead of URI", ca: ca, leaf: leaf{dns: []string{"spiffe.cluster.local"}}, err: "subject alternative names"},
-		{name: "unknown root", ca: other, leaf: leaf{uris: []string{clientID}}, err: "signed by unknown authority"},
-		{name: "expired", ca: ca, leaf: leaf{uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second)}, err: "expired"},
-		{name: "not yet valid", ca: ca, leaf: leaf{uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour)}, err: "not yet valid"},
-		{name: "server-only certificate", ca: ca, leaf: leaf{uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}, err: "incompatible key usage"},
-		{name: "two identities", ca: ca, leaf: leaf{uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"}}, err: "exactly one URI SAN"},
-		{name: "no certificate", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate"},
-		{name: "no ALPN", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`},
-		{name: "http/1.1 only", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`},
-		{name: "TLS 1.2", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version"},
+		{name: "trust domain as a prefix only", ca: ca, leaf: leafSpec{uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"}}, err: "subject alternative names"},
+		{name: "DNS name instead of URI", ca: ca, leaf: leafSpec{dns: []string{"spiffe.cluster.local"}}, err: "subject alternative names"},
+		{name: "unknown root", ca: other, leaf: leafSpec{uris: []string{clientID}}, err: "signed by unknown authority"},
+		{name: "expired", ca: ca, leaf: leafSpec{uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second)}, err: "expired"},
+		{name: "not yet valid", ca: ca, leaf: leafSpec{uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour)}, err: "not yet valid"},
+		{name: "server-only certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}, err: "incompatible key usage"},
+		{name: "two identities", ca: ca, leaf: leafSpec{uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"}}, err: "exactly one URI SAN"},
+		{name: "no certificate", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate"},
+		{name: "no ALPN", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`},
+		{name: "http/1.1 only", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`},
+		{name: "TLS 1.2", ca: ca, leaf: leafSpec{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			chain, key := tc.ca.issue(t, tc.leaf)
@@ -57,7 +57,7 @@ func TestHBONEServerDecidesByCertificate(t *testing.T) {
 			if tc.cfg != nil {
 				tc.cfg(client)
 			}
-			srv, _, srvErr, cliErr := handshake(t, server.Config(), client)
+			srv, _, srvErr, cliErr := runHandshake(t, server.Config(), client)
 			wantError(t, srvErr, tc.err)
 			if (tc.err == "") != (cliErr == nil) {
 				t.Fatalf("client saw %v", cliErr)
@@ -77,10 +77,10 @@ func TestHBONEServerDecidesByCertificate(t *testing.T) {
 	}
 }
 
-func TestHBONEClientDecidesByCertificate(t *testing.T) {
+func TestHBONEClientVerifiesCertificate(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
-	s := newWorkload(t, ca, waypointID)
-	client := testutil.Must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
+	s := newWorkloadStore(t, ca, waypointID)
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`)))
 	for _, tc := range []struct {
 		name string
 		ca   *testCA
@@ -93,13 +93,13 @@ func TestHBONEClientDecidesByCertificate(t *testing.T) {
 		{"unknown root", other, "spiffe://cluster.local/ns/app/sa/server", []string{"h2"}, "unknown authority"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			chain, key := tc.ca.issue(t, leaf{uris: []string{tc.id}})
+			chain, key := tc.ca.issue(t, leafSpec{uris: []string{tc.id}})
 			var sni string
 			server := &tls.Config{
 				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn, ClientAuth: tls.RequireAnyClientCert,
 				GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) { sni = h.ServerName; return nil, nil },
 			}
-			srv, cli, _, cliErr := handshake(t, server, client.Config(ConnectionOptions{}))
+			srv, cli, _, cliErr := runHandshake(t, server, client.Config(ConnectionOptions{}))
 			wantError(t, cliErr, tc.err)
 			if sni != "" {
 				t.Errorf("sent SNI %q; HBONE has none", sni)
@@ -111,7 +111,7 @@ func TestHBONEClientDecidesByCertificate(t *testing.T) {
 			if p := client.Peer(&cs); p.URISAN != tc.id || p.LocalURISAN != waypointID {
 				t.Errorf("peer is %+v", p)
 			}
-			if got := identityOf(srv.ConnectionState().PeerCertificates[0]); got != waypointID {
+			if got := certIdentity(srv.ConnectionState().PeerCertificates[0]); got != waypointID {
 				t.Errorf("server saw %s", got)
 			}
 		})
@@ -120,23 +120,23 @@ func TestHBONEClientDecidesByCertificate(t *testing.T) {
 
 func TestRotationKeepsOpenConnections(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	s := newWorkload(t, ca, waypointID)
-	server := hboneServer(t, s)
-	peer := newWorkload(t, ca, clientID)
-	client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+	s := newWorkloadStore(t, ca, waypointID)
+	server := newHBONEServerContext(t, s)
+	peer := newWorkloadStore(t, ca, clientID)
+	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
 
-	srv1, cli1, srvErr, cliErr := handshake(t, server.Config(), client)
+	srv1, cli1, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
 	wantError(t, cliErr, "")
 	before := cli1.ConnectionState().PeerCertificates[0].SerialNumber
 
 	// Both the certificate and the root change.
 	ca2 := newTestCA(t, "mesh 2", nil)
-	chain, key := ca2.issue(t, leaf{uris: []string{waypointID}})
-	wantError(t, s.SetWorkload(chain, key), "")
+	chain, key := ca2.issue(t, leafSpec{uris: []string{waypointID}})
+	wantError(t, s.SetWorkloadCertificate(chain, key), "")
 	wantError(t, peer.SetExtraAnchors([]string{string(ca2.pem)}), "")
 
-	_, cli2, srvErr, cliErr := handshake(t, server.Config(), client)
+	_, cli2, srvErr, cliErr := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
 	wantError(t, cliErr, "")
 	if after := cli2.ConnectionState().PeerCertificates[0].SerialNumber; after.Cmp(before) == 0 {
@@ -151,49 +151,49 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 
 	// The old root goes: its certificates are no longer believed.
 	wantError(t, s.SetAnchors(ca2.pem), "")
-	_, _, srvErr, _ = handshake(t, server.Config(), client)
+	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "unknown authority")
 }
 
 func TestNotReadyFailsClosed(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	peer := newWorkload(t, ca, clientID)
-	client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+	peer := newWorkloadStore(t, ca, clientID)
+	client := testutil.Must(peer.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`))).Config(ConnectionOptions{})
 	s := NewStore(StoreOptions{})
-	server := hboneServer(t, s)
-	_, _, srvErr, _ := handshake(t, server.Config(), client)
+	server := newHBONEServerContext(t, s)
+	_, _, srvErr, _ := runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, `secret "default" is not ready: not received yet`)
 
-	chain, key := ca.issue(t, leaf{uris: []string{waypointID}})
-	wantError(t, s.SetWorkload(chain, key), "")
-	_, _, srvErr, _ = handshake(t, server.Config(), client)
+	chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
+	wantError(t, s.SetWorkloadCertificate(chain, key), "")
+	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, `secret "ROOTCA" is not ready`)
 	wantError(t, server.Ready(), `secret "ROOTCA" is not ready`)
 
 	wantError(t, s.SetAnchors(ca.pem), "")
 	wantError(t, server.Ready(), "")
-	_, _, srvErr, _ = handshake(t, server.Config(), client)
+	_, _, srvErr, _ = runHandshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
 }
 
 // A client that holds no certificate yet must not get through to a server that does not ask for one.
-func TestClientNotReady(t *testing.T) {
+func TestClientWithoutCertificateFails(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := NewStore(StoreOptions{})
 	wantError(t, s.SetAnchors(ca.pem), "")
-	client := testutil.Must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
-	chain, key := ca.issue(t, leaf{uris: []string{clientID}})
-	_, _, _, cliErr := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}},
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{`+hboneCommonContextJSON+`}`)))
+	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
+	_, _, _, cliErr := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}},
 		client.Config(ConnectionOptions{}))
 	wantError(t, cliErr, `secret "default" is not ready`)
 }
 
-func TestUpstreamNames(t *testing.T) {
+func TestUpstreamSANVerification(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{Root: t.TempDir()})
 	defer s.Close()
-	writeFile(t, ca.pem, s.root, "ca.pem")
-	chain, key := ca.issue(t, leaf{dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)}})
+	writeFile(t, ca.pem, s.rootDir, "ca.pem")
+	chain, key := ca.issue(t, leafSpec{dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}
 	context := func(matcher, rest string) string {
 		return `{"common_tls_context": {"tls_params": {"tls_maximum_protocol_version": "TLSv1_3"}, "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [` +
@@ -221,8 +221,8 @@ func TestUpstreamNames(t *testing.T) {
 		{name: "verify hosts and matchers both", matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`, o: ConnectionOptions{VerifyHosts: []string{"x.example.com"}}, err: "none of"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c := testutil.Must(s.ClientTLS(upstream(t, context(tc.matcher, tc.rest))))
-			_, _, _, err := handshake(t, server, c.Config(tc.o))
+			c := testutil.Must(s.ClientTLS(parseUpstreamContext(t, context(tc.matcher, tc.rest))))
+			_, _, _, err := runHandshake(t, server, c.Config(tc.o))
 			wantError(t, err, tc.err)
 		})
 	}
@@ -231,9 +231,9 @@ func TestUpstreamNames(t *testing.T) {
 func TestRevocation(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
-	s := newWorkload(t, root, waypointID)
-	server := hboneServer(t, s)
-	chain, key := inter.issue(t, leaf{uris: []string{clientID}})
+	s := newWorkloadStore(t, root, waypointID)
+	server := newHBONEServerContext(t, s)
+	chain, key := inter.issue(t, leafSpec{uris: []string{clientID}})
 	serial := testutil.Must(parseCertificates(chain))[0].SerialNumber
 	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
 		NextProtos: []string{"h2"}, InsecureSkipVerify: true}
@@ -250,15 +250,15 @@ func TestRevocation(t *testing.T) {
 		err  string
 	}{
 		{"none configured", nil, ""},
-		{"nobody revoked", lists(root.crl(t), inter.crl(t)), ""},
-		{"leaf revoked", lists(root.crl(t), inter.crl(t, serial)), "was revoked"},
-		{"intermediate revoked", lists(root.crl(t, inter.cert.SerialNumber), inter.crl(t)), "was revoked"},
-		{"issuer without a list", root.crl(t), "no revocation list for issuer"},
-		{"somebody else revoked", lists(root.crl(t), inter.crl(t, big.NewInt(1<<40))), ""},
+		{"nobody revoked", lists(root.issueCRL(t), inter.issueCRL(t)), ""},
+		{"leaf revoked", lists(root.issueCRL(t), inter.issueCRL(t, serial)), "was revoked"},
+		{"intermediate revoked", lists(root.issueCRL(t, inter.cert.SerialNumber), inter.issueCRL(t)), "was revoked"},
+		{"issuer without a list", root.issueCRL(t), "no revocation list for issuer"},
+		{"somebody else revoked", lists(root.issueCRL(t), inter.issueCRL(t, big.NewInt(1<<40))), ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			wantError(t, s.SetCRL(tc.crl), "")
-			_, _, err, _ := handshake(t, server.Config(), client)
+			_, _, err, _ := runHandshake(t, server.Config(), client)
 			wantError(t, err, tc.err)
 		})
 	}
@@ -267,8 +267,8 @@ func TestRevocation(t *testing.T) {
 	}
 }
 
-func TestRefusedContexts(t *testing.T) {
-	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
+func TestInvalidServerContextsAreRejected(t *testing.T) {
+	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
 	for _, tc := range []struct{ name, text, err string }{
 		{"no validation", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}]}, "require_client_certificate": true}`, "require_client_certificate: requires a validation context"},
 		{"no certificate", `{"common_tls_context": {}}`, "a server needs a certificate"},
@@ -284,26 +284,26 @@ func TestRefusedContexts(t *testing.T) {
 		{"private key provider", `{"common_tls_context": {"tls_certificates": [{"private_key_provider": {"provider_name": "cryptomb"}}]}}`, `provider "cryptomb" is not available`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			_, err := s.ServerTLS(downstream(t, tc.text))
+			_, err := s.ServerTLS(parseDownstreamContext(t, tc.text))
 			wantError(t, err, tc.err)
 		})
 	}
-	_, err := s.ServerTLS(downstream(t, `{`+hboneCommon+`}`))
+	_, err := s.ServerTLS(parseDownstreamContext(t, `{`+hboneCommonContextJSON+`}`))
 	wantError(t, err, "require_client_certificate: must be true")
 }
 
 // As with Envoy, a context that trusts nothing believes any server.
-func TestUnverifiedServer(t *testing.T) {
+func TestNoValidationAcceptsAnyServer(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	c := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
-	chain, key := newTestCA(t, "any", nil).issue(t, leaf{dns: []string{"any"}})
-	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{}))
+	c := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
+	chain, key := newTestCA(t, "any", nil).issue(t, leafSpec{dns: []string{"any"}})
+	_, _, _, err := runHandshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{}))
 	wantError(t, err, "")
 }
 
-func TestUnknownFieldsRefuse(t *testing.T) {
-	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
-	m := downstream(t, `{`+hboneCommon+`, "require_client_certificate": true}`)
+func TestUnknownFieldsAreRejected(t *testing.T) {
+	s := newWorkloadStore(t, newTestCA(t, "mesh", nil), waypointID)
+	m := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
 	// Field 1000 of a later API version.
 	m.CommonTlsContext.ProtoReflect().SetUnknown([]byte{0xc0, 0x3e, 0x01})
 	_, err := s.ServerTLS(m)
@@ -312,11 +312,11 @@ func TestUnknownFieldsRefuse(t *testing.T) {
 
 func TestCompliancePolicy(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	s := newWorkload(t, ca, waypointID)
-	text := strings.Replace(hboneCommon, `"tls_params": {`, `"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
-	c := testutil.Must(s.ServerTLS(downstream(t, `{`+text+`, "require_client_certificate": true}`)))
-	chain, key := ca.issue(t, leaf{uris: []string{clientID}})
-	srv, _, err, _ := handshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
+	s := newWorkloadStore(t, ca, waypointID)
+	text := strings.Replace(hboneCommonContextJSON, `"tls_params": {`, `"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
+	c := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{`+text+`, "require_client_certificate": true}`)))
+	chain, key := ca.issue(t, leafSpec{uris: []string{clientID}})
+	srv, _, err, _ := runHandshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
 		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}})
 	wantError(t, err, "")
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 { // which of them is up to the release of Go
@@ -325,6 +325,6 @@ func TestCompliancePolicy(t *testing.T) {
 	if err := c.params.checkNegotiated(&tls.ConnectionState{CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256}); err == nil {
 		t.Error("ChaCha20 passes the FIPS policy")
 	}
-	_, err = s.ServerTLS(downstream(t, strings.Replace(`{`+text+`}`, "FIPS_202205", "CNSA2_202603", 1)))
+	_, err = s.ServerTLS(parseDownstreamContext(t, strings.Replace(`{`+text+`}`, "FIPS_202205", "CNSA2_202603", 1)))
 	wantError(t, err, "CNSA2_202603 is not supported")
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // NamesStage is the VerifyError.Stage of a certificate that is good, and for another name.
-const NamesStage = "subject alternative names"
+const StageSANMatch = "subject alternative names"
 
 // VerifyError says why a peer's certificate was refused. Stage follows the steps of Envoy's validator,
 // so that logs can be compared.
@@ -37,17 +37,17 @@ func (e *VerifyError) Unwrap() error { return e.Err }
 
 // verifier is a compiled envoy CertificateValidationContext. It is immutable, but for what it remembers.
 type verifier struct {
-	anchors     *x509.CertPool // nil: the context has no trusted CA and the chain is not verified
-	anchorCerts []*x509.Certificate
-	domains     domains      // nil: anchors are for all
-	leftOut     []string     // certificates of trusted_ca that cannot be read
-	sans        []sanMatcher // any one must match; empty: all names accepted
-	hashes      [][sha256.Size]byte
-	spkis       [][sha256.Size]byte
-	crls        []*x509.RevocationList
-	crlLeafOnly bool
-	maxDepth    int // intermediates allowed; -1: no bound
-	proven      proven
+	anchors          *x509.CertPool // nil: the context has no trusted CA and the chain is not verified
+	anchorCerts      []*x509.Certificate
+	domainRoots      trustDomainRoots // nil: anchors are for all
+	skippedRoots     []string         // certificates of trusted_ca that cannot be read
+	sanMatchers      []sanMatcher     // any one must match; empty: all names accepted
+	pinnedCertHashes [][sha256.Size]byte
+	pinnedSPKIHashes [][sha256.Size]byte
+	crls             []*x509.RevocationList
+	crlLeafOnly      bool
+	maxDepth         int // intermediates allowed; -1: no bound
+	chainCache       verifyCache
 }
 
 // newVerifier compiles a validation context. path is where it stands in the message, for errors.
@@ -56,20 +56,20 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 	if err := v.setAnchors(root, path, ctx); err != nil {
 		return nil, err
 	}
-	if err := v.setNames(path, ctx); err != nil {
+	if err := v.setSANMatchers(path, ctx); err != nil {
 		return nil, err
 	}
 	if err := v.setPins(path, ctx); err != nil {
 		return nil, err
 	}
-	if len(v.sans) > 0 && v.anchors == nil {
+	if len(v.sanMatchers) > 0 && v.anchors == nil {
 		// Envoy refuses this too: names on a certificate that anybody may have made prove nothing.
 		return nil, fieldErrorf(path+".match_typed_subject_alt_names", "requires trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	if d := ctx.GetMaxVerifyDepth(); d != nil {
 		v.maxDepth = int(d.GetValue())
 	}
-	if crl, err := dataSource(root, ctx.GetCrl()); err != nil {
+	if crl, err := readDataSource(root, ctx.GetCrl()); err != nil {
 		return nil, fieldErrorf(path+".crl", "%v", err)
 	} else if crl != nil {
 		if v.anchors == nil {
@@ -83,17 +83,17 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 }
 
 func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidationContext) error {
-	pem, err := dataSource(root, ctx.GetTrustedCa())
+	pem, err := readDataSource(root, ctx.GetTrustedCa())
 	if err != nil {
 		return fieldErrorf(path+".trusted_ca", "%v", err)
 	}
 	switch {
 	case ctx.GetTrustedCa() != nil:
-		certs, leftOut, err := parseRoots(pem)
+		certs, skipped, err := parseRoots(pem)
 		if err != nil {
 			return fieldErrorf(path+".trusted_ca", "%v", err)
 		}
-		v.anchors, v.anchorCerts, v.leftOut = poolOf(certs), certs, leftOut
+		v.anchors, v.anchorCerts, v.skippedRoots = newCertPool(certs), certs, skipped
 	case ctx.GetSystemRootCerts() != nil:
 		if v.anchors, err = x509.SystemCertPool(); err != nil {
 			return fieldErrorf(path+".system_root_certs", "%v", err)
@@ -103,22 +103,22 @@ func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidatio
 }
 
 // setNames compiles the matchers of subject alternative names.
-func (v *verifier) setNames(path string, ctx *tlsv3.CertificateValidationContext) error {
+func (v *verifier) setSANMatchers(path string, ctx *tlsv3.CertificateValidationContext) error {
 	for i, m := range ctx.GetMatchTypedSubjectAltNames() {
 		s, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", path, i), m)
 		if err != nil {
 			return err
 		}
-		v.sans = append(v.sans, s)
+		v.sanMatchers = append(v.sanMatchers, s)
 	}
 	// Deprecated since Envoy 1.20, but a SAN restriction that is not applied would admit strangers.
 	//nolint:staticcheck // see above
 	for i, m := range ctx.GetMatchSubjectAltNames() {
-		s, err := compileSAN(fmt.Sprintf("%s.match_subject_alt_names[%d]", path, i), m, anySAN...)
+		s, err := compileSANMatcher(fmt.Sprintf("%s.match_subject_alt_names[%d]", path, i), m, allSANTypes...)
 		if err != nil {
 			return err
 		}
-		v.sans = append(v.sans, s)
+		v.sanMatchers = append(v.sanMatchers, s)
 	}
 	return nil
 }
@@ -131,48 +131,48 @@ func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext)
 		if err != nil || len(raw) != sha256.Size {
 			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_hash[%d]", path, i), "%q is not a hexadecimal SHA-256", h)
 		}
-		v.hashes = append(v.hashes, [sha256.Size]byte(raw))
+		v.pinnedCertHashes = append(v.pinnedCertHashes, [sha256.Size]byte(raw))
 	}
 	for i, h := range ctx.GetVerifyCertificateSpki() {
 		raw, err := base64.StdEncoding.DecodeString(h)
 		if err != nil || len(raw) != sha256.Size {
 			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_spki[%d]", path, i), "%q is not a base64 SHA-256", h)
 		}
-		v.spkis = append(v.spkis, [sha256.Size]byte(raw))
+		v.pinnedSPKIHashes = append(v.pinnedSPKIHashes, [sha256.Size]byte(raw))
 	}
 	return nil
 }
 
 // verifiesAnything reports whether the context checks a peer at all. Without any check Envoy accepts
 // every certificate.
-func (v *verifier) verifiesAnything() bool {
-	return v.anchors != nil || len(v.hashes) > 0 || len(v.spkis) > 0
+func (v *verifier) hasChecks() bool {
+	return v.anchors != nil || len(v.pinnedCertHashes) > 0 || len(v.pinnedSPKIHashes) > 0
 }
 
 // check verifies a peer's chain (leaf first, non-empty) as Envoy's default validator does: chain up to a
 // trust anchor and validity at now, extended key usage for the peer's role (a certificate without that
 // extension serves all roles), revocation lists, pins, then names. hosts replaces the context's SAN
 // matchers with "names one of these hosts" when not empty; extraHosts is checked in addition.
-func (v *verifier) check(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string) error {
+func (v *verifier) verifyPeer(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time, hosts, extraHosts []string) error {
 	leaf := chain[0]
 	fail := func(stage string, err error) error {
-		return &VerifyError{Stage: stage, Peer: identityOf(leaf), Err: err}
+		return &VerifyError{Stage: stage, Peer: certIdentity(leaf), Err: err}
 	}
 	if v.anchors != nil {
 		if err := v.checkChain(chain, usage, now); err != nil {
 			return fail("chain", err)
 		}
 	}
-	if len(v.hashes)+len(v.spkis) > 0 &&
-		!slices.Contains(v.hashes, sha256.Sum256(leaf.Raw)) && !slices.Contains(v.spkis, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
+	if len(v.pinnedCertHashes)+len(v.pinnedSPKIHashes) > 0 &&
+		!slices.Contains(v.pinnedCertHashes, sha256.Sum256(leaf.Raw)) && !slices.Contains(v.pinnedSPKIHashes, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
 		return fail("pinned certificate", fmt.Errorf("neither the certificate's hash nor its public key is pinned"))
 	}
-	if len(hosts) == 0 && len(v.sans) > 0 && !slices.ContainsFunc(v.sans, func(m sanMatcher) bool { return m.matches(leaf) }) {
-		return fail(NamesStage, fmt.Errorf("none of %s matches %s", names(leaf), v.wanted()))
+	if len(hosts) == 0 && len(v.sanMatchers) > 0 && !slices.ContainsFunc(v.sanMatchers, func(m sanMatcher) bool { return m.matches(leaf) }) {
+		return fail(StageSANMatch, fmt.Errorf("none of %s matches %s", formatSANs(leaf), v.formatSANMatchers()))
 	}
 	for _, wanted := range [][]string{hosts, extraHosts} {
 		if len(wanted) > 0 && !slices.ContainsFunc(wanted, func(host string) bool { return hostMatches(leaf, host) }) {
-			return fail(NamesStage, fmt.Errorf("none of %s matches %q", names(leaf), wanted))
+			return fail(StageSANMatch, fmt.Errorf("none of %s matches %q", formatSANs(leaf), wanted))
 		}
 	}
 	return nil
@@ -181,27 +181,27 @@ func (v *verifier) check(chain []*x509.Certificate, usage x509.ExtKeyUsage, now 
 func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) error {
 	var key chainKey
 	if len(v.crls) == 0 {
-		if key = keyOf(chain, usage); v.proven.holds(key, now) {
+		if key = newChainKey(chain, usage); v.chainCache.isVerified(key, now) {
 			return nil
 		}
 	}
-	path, err := v.findPath(chain, usage, now)
+	path, err := v.findValidPath(chain, usage, now)
 	if err == nil && len(v.crls) == 0 {
-		v.proven.remember(key, validityOf(path))
+		v.chainCache.add(key, commonValidity(path))
 	}
 	return err
 }
 
 // findPath returns a path from the leaf to an anchor that meets every demand.
-func (v *verifier) findPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) ([]*x509.Certificate, error) {
+func (v *verifier) findValidPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) ([]*x509.Certificate, error) {
 	roots := v.anchors
-	if v.domains != nil {
-		if roots = v.domains.of(chain[0]); roots == nil {
-			return nil, fmt.Errorf("no root certificates for the trust domain of %q", identityOf(chain[0]))
+	if v.domainRoots != nil {
+		if roots = v.domainRoots.rootsFor(chain[0]); roots == nil {
+			return nil, fmt.Errorf("no root certificates for the trust domain of %q", certIdentity(chain[0]))
 		}
 	}
 	found, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: poolOf(chain[1:]), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
+		Roots: roots, Intermediates: newCertPool(chain[1:]), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
 		return nil, err
@@ -270,21 +270,21 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 	return err
 }
 
-func (v *verifier) wanted() string {
-	out := make([]string, len(v.sans))
-	for i, m := range v.sans {
-		out[i] = m.text
+func (v *verifier) formatSANMatchers() string {
+	out := make([]string, len(v.sanMatchers))
+	for i, m := range v.sanMatchers {
+		out[i] = m.description
 	}
 	return "[" + strings.Join(out, ", ") + "]"
 }
 
 // names prints the subject alternative names of a certificate for an error message, the first few only:
 // they are the peer's choice.
-func names(c *x509.Certificate) string {
-	all := slices.Concat(uriSANs(c), c.DNSNames, namesOfKind(c, tlsv3.SubjectAltNameMatcher_IP_ADDRESS))
-	const most = 5
-	if len(all) > most {
-		all = append(all[:most:most], "…")
+func formatSANs(c *x509.Certificate) string {
+	all := slices.Concat(uriSANs(c), c.DNSNames, sansOfType(c, tlsv3.SubjectAltNameMatcher_IP_ADDRESS))
+	const maxNames = 5
+	if len(all) > maxNames {
+		all = append(all[:maxNames:maxNames], "…")
 	}
 	return fmt.Sprintf("%q", all)
 }

@@ -20,17 +20,17 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-func TestVerifierLimits(t *testing.T) {
+func TestVerifierConstraints(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
-	pem, _ := inter.issue(t, leaf{uris: []string{clientID}, dns: []string{"a.example.com"}})
+	pem, _ := inter.issue(t, leafSpec{uris: []string{clientID}, dns: []string{"a.example.com"}})
 	chain := append(testutil.Must(parseCertificates(pem)), inter.cert)
 	hash, spki := sha256.Sum256(chain[0].Raw), sha256.Sum256(chain[0].RawSubjectPublicKeyInfo)
 	other := sha256.Sum256([]byte("other"))
 	colons := strings.TrimSuffix(strings.ToUpper(fmt.Sprintf("% x", hash)), " ")
 	colons = strings.ReplaceAll(colons, " ", ":")
 	trusted := func() *tlsv3.CertificateValidationContext {
-		return &tlsv3.CertificateValidationContext{TrustedCa: inline(root.pem)}
+		return &tlsv3.CertificateValidationContext{TrustedCa: inlineDataSource(root.pem)}
 	}
 	for _, tc := range []struct {
 		name  string
@@ -60,31 +60,31 @@ func TestVerifierLimits(t *testing.T) {
 			c.TrustedCa, c.SystemRootCerts = nil, &tlsv3.CertificateValidationContext_SystemRootCerts{}
 		}, err: "rejected (chain)"},
 		{name: "root revoked by itself", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inline(append(root.crl(t, root.cert.SerialNumber), inter.crl(t)...))
+			c.Crl = inlineDataSource(append(root.issueCRL(t, root.cert.SerialNumber), inter.issueCRL(t)...))
 		}, err: "was revoked"},
 		{name: "an anchor that is no root is not looked up", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.TrustedCa, c.Crl = inline(inter.pem), inline(inter.crl(t, inter.cert.SerialNumber))
+			c.TrustedCa, c.Crl = inlineDataSource(inter.pem), inlineDataSource(inter.issueCRL(t, inter.cert.SerialNumber))
 		}},
 		{name: "a forged list is called so", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inline(newTestCA(t, "intermediate", root).crl(t))
+			c.Crl = inlineDataSource(newTestCA(t, "intermediate", root).issueCRL(t))
 		}, err: `revocation list of "CN=intermediate": x509: `},
 		{name: "a refusal says which names are wanted", ctx: func(c *tlsv3.CertificateValidationContext) {
 			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
-			c.TrustedCa = inline(root.pem)
+			c.TrustedCa = inlineDataSource(root.pem)
 		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
 		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl, c.OnlyVerifyLeafCertCrl = inline(inter.crl(t)), true
+			c.Crl, c.OnlyVerifyLeafCertCrl = inlineDataSource(inter.issueCRL(t)), true
 		}},
 		{name: "list out of date", after: 90 * time.Minute, ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inline(append(root.crl(t), inter.crl(t)...))
+			c.Crl = inlineDataSource(append(root.issueCRL(t), inter.issueCRL(t)...))
 		}, err: "is only valid from"},
 		{name: "list signed by another", ctx: func(c *tlsv3.CertificateValidationContext) {
-			c.Crl = inline(append(root.crl(t), newTestCA(t, "intermediate", root).crl(t)...))
+			c.Crl = inlineDataSource(append(root.issueCRL(t), newTestCA(t, "intermediate", root).issueCRL(t)...))
 		}, err: "revocation list of"},
-		{name: "intermediate as anchor", ctx: func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inline(inter.pem) }},
+		{name: "intermediate as anchor", ctx: func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inlineDataSource(inter.pem) }},
 		{name: "untyped names", ctx: func(c *tlsv3.CertificateValidationContext) {
 			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
-			c.TrustedCa = inline(root.pem)
+			c.TrustedCa = inlineDataSource(root.pem)
 		}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -97,10 +97,10 @@ func TestVerifierLimits(t *testing.T) {
 			certs := chain
 			now := time.Now()
 			if tc.after > 0 { // later than the leaf's usual end: issue one that lives on
-				long, _ := inter.issue(t, leaf{uris: []string{clientID}, notAfter: now.Add(12 * time.Hour)})
+				long, _ := inter.issue(t, leafSpec{uris: []string{clientID}, notAfter: now.Add(12 * time.Hour)})
 				certs = append(testutil.Must(parseCertificates(long)), inter.cert)
 			}
-			wantError(t, v.check(certs, x509.ExtKeyUsageClientAuth, now.Add(tc.after), nil, nil), tc.err)
+			wantError(t, v.verifyPeer(certs, x509.ExtKeyUsageClientAuth, now.Add(tc.after), nil, nil), tc.err)
 		})
 	}
 }
@@ -131,7 +131,7 @@ func TestDNSNameMatch(t *testing.T) {
 func TestURISANsAreRaw(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const odd = "spiffe://cluster.local/ns/a%2Fb/sa/x%41"
-	pem, _ := ca.issue(t, leaf{uris: []string{odd}})
+	pem, _ := ca.issue(t, leafSpec{uris: []string{odd}})
 	c := testutil.Must(parseCertificates(pem))[0]
 	if got := uriSANs(c); len(got) != 1 || got[0] != odd {
 		t.Errorf("%q", got)
@@ -139,13 +139,13 @@ func TestURISANsAreRaw(t *testing.T) {
 }
 
 // A name that crypto/x509 does not read is nobody's identity: neither the only one of a certificate, nor the first of two.
-func TestHiddenURISANsDoNotCount(t *testing.T) {
+func TestMisencodedURISANsAreIgnored(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const web, admin = "spiffe://cluster.local/ns/shop/sa/web", "spiffe://cluster.local/ns/shop/sa/admin"
 	name := func(identifier byte, value string) []byte {
 		return append([]byte{identifier, byte(len(value))}, value...)
 	}
-	dns, uri := name(0x82, "web.shop"), name(uriName, web)
+	dns, uri := name(0x82, "web.shop"), name(uriSANTag, web)
 	for what, hidden := range map[string][]byte{
 		"constructed":             name(0xa6, admin),
 		"constructed, with parts": name(0xa6, "\x16"+string(rune(len(admin)))+admin),
@@ -167,12 +167,12 @@ func TestHiddenURISANsDoNotCount(t *testing.T) {
 			if len(names) < 128 {
 				san = append([]byte{0x30, byte(len(names))}, names...)
 			}
-			pem, _ := ca.issue(t, leaf{san: san})
+			pem, _ := ca.issue(t, leafSpec{rawSAN: san})
 			c := testutil.Must(parseCertificates(pem))[0]
 			if got := uriSANs(c); !slices.Equal(got, tc.want) {
 				t.Errorf("%s: %q, want %q", what, got, tc.want)
 			}
-			if got := peerOf(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}, nil).URISAN; got != strings.Join(tc.want, "") {
+			if got := peerFromState(&tls.ConnectionState{PeerCertificates: []*x509.Certificate{c}}, nil).URISAN; got != strings.Join(tc.want, "") {
 				t.Errorf("%s: identity %q, want %q", what, got, tc.want)
 			}
 		}

@@ -20,12 +20,12 @@ type fileWatcher struct {
 	log      *slog.Logger
 	done     chan struct{}
 
-	mu      sync.Mutex
-	inotify *fsnotify.Watcher // nil: not started, or the system refuses (then only resync works)
-	started bool
-	closed  bool
-	dirs    map[string]bool // a set
-	calls   []func()
+	mu        sync.Mutex
+	inotify   *fsnotify.Watcher // nil: not started, or the system refuses (then only resync works)
+	started   bool
+	closed    bool
+	dirs      map[string]bool // a set
+	callbacks []func()
 }
 
 func newFileWatcher(debounce time.Duration, log *slog.Logger) *fileWatcher {
@@ -40,7 +40,7 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 	if w.closed {
 		return
 	}
-	w.calls = append(w.calls, fn)
+	w.callbacks = append(w.callbacks, fn)
 	for _, p := range paths {
 		w.dirs[filepath.Dir(p)] = true
 	}
@@ -95,17 +95,17 @@ func (w *fileWatcher) run(inotify *fsnotify.Watcher) {
 			w.log.Warn("error while watching files", "error", err)
 			quiet.Reset(w.debounce)
 		case <-quiet.C:
-			w.callAll()
+			w.runCallbacks()
 		case <-resync.C:
-			w.callAll()
+			w.runCallbacks()
 		}
 	}
 }
 
-func (w *fileWatcher) callAll() {
+func (w *fileWatcher) runCallbacks() {
 	w.mu.Lock()
 	w.addDirs()
-	calls := w.calls[:len(w.calls):len(w.calls)]
+	calls := w.callbacks[:len(w.callbacks):len(w.callbacks)]
 	w.mu.Unlock()
 	for _, fn := range calls {
 		fn()

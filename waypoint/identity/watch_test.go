@@ -15,13 +15,13 @@ import (
 )
 
 // Files are read when events have ceased for a while, and every ten seconds whatever inotify does.
-func TestWhenFilesAreRead(t *testing.T) {
+func TestWatcherDebounceAndResync(t *testing.T) {
 	for given, quiet := range map[time.Duration]time.Duration{0: 100 * time.Millisecond, time.Second: time.Second} {
 		inotify := *testutil.Must(fsnotify.NewWatcher())
 		synctest.Test(t, func(t *testing.T) {
 			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error) // the test makes the events
-			var log lines
-			w := NewStore(StoreOptions{Debounce: given, Log: log.logger()}).files
+			var log logBuffer
+			w := NewStore(StoreOptions{Debounce: given, Log: log.logger()}).watcher
 			defer w.close()
 			w.started, w.inotify = true, &inotify
 			go w.run(w.inotify)
@@ -30,23 +30,23 @@ func TestWhenFilesAreRead(t *testing.T) {
 			w.watch([]string{filepath.Join(late, "a.pem")}, func() { reads.Add(1) })
 			readAfter := func(what string, d time.Duration) {
 				t.Helper()
-				pass(d - time.Nanosecond)
+				advanceTime(d - time.Nanosecond)
 				early := reads.Swap(0)
-				pass(time.Nanosecond)
+				advanceTime(time.Nanosecond)
 				if due := reads.Swap(0); early != 0 || due != 1 {
 					t.Errorf("%s: read %d times before %v and %d times then; want once, then", what, early, d, due)
 				}
 			}
 
 			inotify.Events <- fsnotify.Event{}
-			pass(quiet / 2)
+			advanceTime(quiet / 2)
 			inotify.Events <- fsnotify.Event{}
 			readAfter("two events", quiet)
 
 			writeFile(t, nil, late, "a.pem")
 			inotify.Errors <- fsnotify.ErrEventOverflow
 			readAfter("lost events", quiet)
-			log.want(t, "watching files…overflow")
+			log.wantLines(t, "watching files…overflow")
 			if got := inotify.WatchList(); !slices.Equal(got, []string{late}) {
 				t.Errorf("watched: %q; want the folder that came late", got)
 			}
@@ -54,8 +54,8 @@ func TestWhenFilesAreRead(t *testing.T) {
 			close(inotify.Events)
 			close(inotify.Errors)
 			readAfter("inotify has ended", 10*time.Second-time.Since(start))
-			log.want(t)
-			pass(2*time.Hour + time.Second)
+			log.wantLines(t)
+			advanceTime(2*time.Hour + time.Second)
 			if n := reads.Load(); n != 720 {
 				t.Errorf("read %d times in two hours, want 720", n)
 			}
@@ -67,8 +67,8 @@ func TestWhenFilesAreRead(t *testing.T) {
 }
 
 // All files of a store share one inotify, of which a user has few. A closed store opens none.
-func TestOneInotify(t *testing.T) {
-	var log lines
+func TestWatcherSharesInotifyInstance(t *testing.T) {
+	var log logBuffer
 	w := newFileWatcher(time.Second, log.logger())
 	defer w.close()
 	dirs := []string{t.TempDir(), t.TempDir()}
@@ -78,7 +78,7 @@ func TestOneInotify(t *testing.T) {
 	if got := slices.Sorted(slices.Values(first.WatchList())); w.inotify != first || !slices.Equal(got, dirs) {
 		t.Errorf("the first inotify watches %q, want %q", got, dirs)
 	}
-	log.want(t)
+	log.wantLines(t)
 
 	closed := newFileWatcher(time.Second, log.logger())
 	closed.close()

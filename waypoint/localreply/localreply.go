@@ -23,73 +23,73 @@ import (
 )
 
 // Pages are compiled. They may be used by many requests at the same time.
-type Pages struct {
-	mappers []mapper
-	format  *page
+type Rewriter struct {
+	mappers       []mapper
+	defaultFormat *bodyFormat
 }
 
 // mapper is for the answers that a filter of access logs picks. The first that does counts.
 type mapper struct {
-	picks   func(*telemetry.Record) bool
-	status  int     // 0: as it is
-	body    *string // nil: as it is
-	format  *page   // nil: that of all
+	matches func(*telemetry.Record) bool
+	status  int         // 0: as it is
+	body    *string     // nil: as it is
+	format  *bodyFormat // nil: that of all
 	headers route.HeaderOps
 }
 
 // page makes a body of a record.
-type page struct {
+type bodyFormat struct {
 	line        format.Line
 	contentType string
 }
 
 // Compile compiles a configuration; nil in, nil out. Notes name what is left out.
-func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Pages, []string, error) {
+func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Rewriter, []string, error) {
 	if c == nil {
 		return nil, nil, nil
 	}
-	out := &Pages{}
+	out := &Rewriter{}
 	var notes []string
 	var err error
-	if out.format, err = compilePage(c.GetBodyFormat(), o); err != nil {
+	if out.defaultFormat, err = compileBodyFormat(c.GetBodyFormat(), o); err != nil {
 		return nil, nil, fmt.Errorf("body_format: %w", err)
 	}
 	for i, m := range c.GetMappers() {
-		here := fmt.Sprintf("mappers[%d]", i)
-		one := mapper{status: int(m.GetStatusCode().GetValue())}
-		var missed []string
-		if one.picks, missed, err = accesslog.CompileFilter(m.GetFilter(), o.Format.CEL); err != nil {
-			return nil, nil, fmt.Errorf("%s.filter: %w", here, err)
+		fieldPath := fmt.Sprintf("mappers[%d]", i)
+		compiledMapper := mapper{status: int(m.GetStatusCode().GetValue())}
+		var filterNotes []string
+		if compiledMapper.matches, filterNotes, err = accesslog.CompileFilter(m.GetFilter(), o.Format.CEL); err != nil {
+			return nil, nil, fmt.Errorf("%s.filter: %w", fieldPath, err)
 		}
 		if m.GetBody() != nil {
-			text, err := callout.Inline(m.GetBody())
+			text, err := callout.InlineData(m.GetBody())
 			if err != nil {
-				return nil, nil, fmt.Errorf("%s.body: %w", here, err)
+				return nil, nil, fmt.Errorf("%s.body: %w", fieldPath, err)
 			}
-			one.body = new(string(text))
+			compiledMapper.body = new(string(text))
 		}
-		if one.format, err = compilePage(m.GetBodyFormatOverride(), o); err != nil {
-			return nil, nil, fmt.Errorf("%s.body_format_override: %w", here, err)
+		if compiledMapper.format, err = compileBodyFormat(m.GetBodyFormatOverride(), o); err != nil {
+			return nil, nil, fmt.Errorf("%s.body_format_override: %w", fieldPath, err)
 		}
 		ops, more, err := route.CompileHeaders("headers", m.GetHeadersToAdd(), o)
 		if err != nil {
-			return nil, nil, fmt.Errorf("%s.%w", here, err)
+			return nil, nil, fmt.Errorf("%s.%w", fieldPath, err)
 		}
-		one.headers = ops
-		for _, note := range append(missed, more...) {
-			notes = append(notes, here+": "+note)
+		compiledMapper.headers = ops
+		for _, note := range append(filterNotes, more...) {
+			notes = append(notes, fieldPath+": "+note)
 		}
-		out.mappers = append(out.mappers, one)
+		out.mappers = append(out.mappers, compiledMapper)
 	}
 	return out, notes, nil
 }
 
-func compilePage(f *corev3.SubstitutionFormatString, o route.Options) (*page, error) {
+func compileBodyFormat(f *corev3.SubstitutionFormatString, o route.Options) (*bodyFormat, error) {
 	if f == nil {
 		return nil, nil //nolint:nilnil // the text stays
 	}
 	line, err := format.FromProto(f, o.Format)
-	p := &page{line: line, contentType: f.GetContentType()}
+	p := &bodyFormat{line: line, contentType: f.GetContentType()}
 	if p.contentType == "" {
 		p.contentType = "text/plain"
 		if f.GetJsonFormat() != nil {
@@ -100,12 +100,12 @@ func compilePage(f *corev3.SubstitutionFormatString, o route.Options) (*page, er
 }
 
 // Rewrite changes an answer whose status is in h, and returns its body. rec is the request's record, which has the answer's head and text while the pages are made.
-func (p *Pages) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
+func (p *Rewriter) Rewrite(h *message.Head, body string, rec *telemetry.Record) string {
 	status, headers := rec.ResponseCode, rec.ResponseHeaders
 	rec.ResponseCode, rec.ResponseHeaders = h.Status, h
 	defer func() { rec.ResponseCode, rec.ResponseHeaders, rec.LocalReplyBody = status, headers, "" }()
-	use, text, was := p.format, body, h.Fields.Value(header.ContentType)
-	if i := slices.IndexFunc(p.mappers, func(m mapper) bool { return m.picks(rec) }); i >= 0 {
+	use, text, oldType := p.defaultFormat, body, h.Fields.Value(header.ContentType)
+	if i := slices.IndexFunc(p.mappers, func(m mapper) bool { return m.matches(rec) }); i >= 0 {
 		m := &p.mappers[i]
 		m.headers.Apply(h, rec) // they can tell what the status was
 		if m.status != 0 {
@@ -122,7 +122,7 @@ func (p *Pages) Rewrite(h *message.Head, body string, rec *telemetry.Record) str
 		text, contentType = string(use.line.Append(nil, rec)), use.contentType
 	}
 	// The type that an answer had is not that of another text, and one that the mapper has set is meant for it.
-	if now := h.Fields.Value(header.ContentType); now == "" || text != body && now == was {
+	if newType := h.Fields.Value(header.ContentType); newType == "" || text != body && newType == oldType {
 		h.Fields.Set(header.ContentType, contentType)
 	}
 	return text

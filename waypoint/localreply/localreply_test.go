@@ -11,13 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-func TestPages(t *testing.T) {
+func TestRewriteAppliesMappersAndFormats(t *testing.T) {
 	const denied = `"filter": {"status_code_filter": {"comparison": {"op": "EQ", "value": {"default_value": 403, "runtime_key": "k"}}}}`
 	for _, c := range []struct {
-		what, config   string
-		status         int // of the answer, whose text is "no"
-		want           int
-		body, contents string
+		name, config      string
+		status            int // of the answer, whose text is "no"
+		want              int
+		body, contentType string
 	}{
 		{"nothing is said", `{}`, 403, 403, "no", "text/plain"},
 		{"another status and text", `{"mappers": [{` + denied + `, "status_code": 404, "body": {"inline_string": "no such page"}}]}`, 403, 404, "no such page", "text/plain"},
@@ -27,16 +27,16 @@ func TestPages(t *testing.T) {
 		{"JSON", `{"body_format": {"json_format": {"why": "%LOCAL_REPLY_BODY%", "status": "%RESPONSE_CODE%"}}}`, 503, 503, `{"status":503,"why":"no"}` + "\n", "application/json"},
 		{"a page of its own", `{"mappers": [{` + denied + `, "body_format_override": {"text_format": "%RESPONSE_CODE%"}}], "body_format": {"text_format": "x"}}`, 403, 403, "403", "text/plain"},
 	} {
-		t.Run(c.what, func(t *testing.T) {
-			p, notes, err := Compile(filtertest.Parse(t, &hcmv3.LocalReplyConfig{}, c.config), route.Options{})
+		t.Run(c.name, func(t *testing.T) {
+			p, notes, err := Compile(filtertest.ParseJSON(t, &hcmv3.LocalReplyConfig{}, c.config), route.Options{})
 			if err != nil || len(notes) > 0 {
 				t.Fatal(notes, err)
 			}
 			h, rec := &message.Head{Status: c.status}, &telemetry.Record{}
 			body := p.Rewrite(h, "no", rec)
-			contents, _ := h.Get("content-type")
-			if h.Status != c.want || body != c.body || contents != c.contents {
-				t.Errorf("%d %q %q", h.Status, body, contents)
+			contentType, _ := h.Get("content-type")
+			if h.Status != c.want || body != c.body || contentType != c.contentType {
+				t.Errorf("%d %q %q", h.Status, body, contentType)
 			}
 			if rec.LocalReplyBody != "" || rec.ResponseCode != 0 || rec.ResponseHeaders != nil {
 				t.Errorf("the record keeps %+v", rec)

@@ -18,7 +18,7 @@ import (
 // faults once. Only mappings are given up that cannot be written and have no page of the process's own (smaps: Anonymous): what they
 // hold is in the file. Where a linker has put relocations, as in position-independent binaries, a mapping that cannot be written any more was, and
 // without its pages the process would crash.
-func releaseBinary() error {
+func releaseBinaryPages() error {
 	exe, err := os.Readlink("/proc/self/exe")
 	if err != nil {
 		return err
@@ -28,37 +28,37 @@ func releaseBinary() error {
 		return err
 	}
 	defer func() { _ = maps.Close() }() // only read
-	var m mapping                       // that the lines are about
+	var m memoryMapping                 // that the lines are about
 	lines := bufio.NewScanner(maps)
 	for lines.Scan() {
-		own, isOwn := strings.CutPrefix(lines.Text(), "Anonymous:")
-		if !isOwn {
+		anonymous, isAnonymousLine := strings.CutPrefix(lines.Text(), "Anonymous:")
+		if !isAnonymousLine {
 			if next, ok := parseMapping(lines.Text()); ok {
 				m = next
 			}
 			continue
 		}
-		if m.writable || m.path != exe || strings.TrimSpace(own) != "0 kB" {
-			m = mapping{}
+		if m.writable || m.path != exe || strings.TrimSpace(anonymous) != "0 kB" {
+			m = memoryMapping{}
 			continue
 		}
 		// Not unix.Madvise: it wants a slice, and the binary's text is not Go memory.
 		if _, _, e := unix.Syscall(unix.SYS_MADVISE, m.start, m.end-m.start, unix.MADV_DONTNEED); e != 0 {
 			return fmt.Errorf("madvise: %w", e)
 		}
-		m = mapping{} // what follows may have no name
+		m = memoryMapping{} // what follows may have no name
 	}
 	return lines.Err()
 }
 
 // mapping is the first line of an entry of /proc/self/smaps: "00400000-0147a000 r-xp 00000000 fe:00 10027651    /usr/local/bin/waypoint".
-type mapping struct {
+type memoryMapping struct {
 	start, end uintptr
 	writable   bool // or shared, which amounts to the same here: its pages are not ours alone to give up
 	path       string
 }
 
-func parseMapping(line string) (m mapping, ok bool) {
+func parseMapping(line string) (m memoryMapping, ok bool) {
 	f := strings.Fields(line)
 	if len(f) < 6 {
 		return m, false // anonymous
@@ -70,5 +70,5 @@ func parseMapping(line string) (m mapping, ok bool) {
 		return m, false
 	}
 	path := strings.Join(f[5:], " ") // as readlink has it, but for blanks in a row
-	return mapping{start: uintptr(start), end: uintptr(end), writable: f[1][1] == 'w' || f[1][3] == 's', path: path}, true
+	return memoryMapping{start: uintptr(start), end: uintptr(end), writable: f[1][1] == 'w' || f[1][3] == 's', path: path}, true
 }

@@ -7,19 +7,19 @@ import (
 	"testing"
 )
 
-func TestReleaseBinary(t *testing.T) {
-	before := residentFile(t)
-	if err := releaseBinary(); err != nil {
+func TestReleaseBinaryPages(t *testing.T) {
+	before := residentFileKiB(t)
+	if err := releaseBinaryPages(); err != nil {
 		t.Fatal(err)
 	}
 	// The test goes on, in the same binary: what it needs has come back by now, and is far from everything.
-	if after := residentFile(t); after > before*9/10 {
+	if after := residentFileKiB(t); after > before*9/10 {
 		t.Errorf("%d KiB of files are resident after %d before", after, before)
 	}
 }
 
 // residentFile is how many KiB of mapped files are resident.
-func residentFile(t *testing.T) int {
+func residentFileKiB(t *testing.T) int {
 	t.Helper()
 	text, err := os.ReadFile("/proc/self/status")
 	if err != nil {
@@ -37,7 +37,7 @@ func residentFile(t *testing.T) int {
 }
 
 func TestParseMapping(t *testing.T) {
-	for line, want := range map[string]mapping{
+	for line, want := range map[string]memoryMapping{
 		"00400000-0147a000 r-xp 00000000 fe:00 10027651                           /usr/local/bin/waypoint": {start: 0x400000, end: 0x147a000, path: "/usr/local/bin/waypoint"},
 		"02a0a000-02abe000 rw-p 0260a000 fe:00 10027651                           /usr/local/bin/waypoint": {start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/usr/local/bin/waypoint"},
 		"02a0a000-02abe000 r--s 0260a000 fe:00 10027651    /tmp/waypoint (deleted)":                        {start: 0x2a0a000, end: 0x2abe000, writable: true, path: "/tmp/waypoint (deleted)"},

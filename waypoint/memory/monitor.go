@@ -30,9 +30,9 @@ type Options struct {
 	Limit int64
 	// Divide is told how much work of all kinds is under way. It returns up to which number it need not be told again; usual means that it need not
 	// be told of less either. nil: nobody is.
-	Divide func(work int64) (upTo int64, usual bool)
+	OnWorkChange func(work int64) (upTo int64, usual bool)
 	// Share ends the work of some clients for that of others; nil: nobody's is ended.
-	Share *FairShare
+	FairShare *FairShare
 }
 
 // Limit is the memory limit of the process in bytes, 0 if it has none.
@@ -46,55 +46,55 @@ func Limit() int64 {
 
 // Monitor watches the memory of the process. It is safe for concurrent use.
 type Monitor struct {
-	o    Options
-	most int64 // bytes that may be alive
+	opts         Options
+	maxLiveBytes int64 // bytes that may be alive
 
-	mu        sync.Mutex
-	kinds     []*Kind
-	samples   []metrics.Sample
-	collected time.Time
-	took      time.Duration // the last collection that was asked for here
-	busy      bool          // with a collection
-	shedding  bool
-	dividing  bool // Divide will be told in a moment whether the work has become less
+	mu              sync.Mutex
+	kinds           []*WorkKind
+	samples         []metrics.Sample
+	lastGCAt        time.Time
+	lastGCDuration  time.Duration // the last collection that was asked for here
+	collecting      bool          // with a collection
+	shedding        bool
+	notifyScheduled bool // Divide will be told in a moment whether the work has become less
 
-	heap    atomic.Int64 // the limit of the garbage collector
-	setting sync.Mutex   // held while it is told
-	closed  atomic.Bool
+	gcLimit   atomic.Int64 // the limit of the garbage collector
+	gcLimitMu sync.Mutex   // held while it is told
+	closed    atomic.Bool
 }
 
 const (
 	// collectorPart is the part of the limit that the garbage collector keeps to. The rest is for what the runtime does not count, or learns of late.
-	collectorPart = 0.84
+	gcLimitFraction = 0.84
 	// alivePart is the part that may be alive. With less room for garbage, the collector would never rest. When more is alive all the same, the
 	// collector gets all of the limit.
-	alivePart = 0.72
+	liveFraction = 0.72
 	// always is the memory for each piece of work up to whose number nobody is refused or ended, whatever else takes memory.
-	always = 96 << 10
+	guaranteedWorkBytes = 96 << 10
 )
 
 // Kind is one of several kinds of work. A nil *Kind has room for any amount.
-type Kind struct {
-	monitor *Monitor
-	under   *atomic.Int64
-	cost    int64
+type WorkKind struct {
+	monitor      *Monitor
+	inFlight     *atomic.Int64
+	bytesPerUnit int64
 	// before and recently are how much was under way, one grownUp apart; turned is when recently was.
-	before, recently int64
-	turned           time.Time
-	free             atomic.Int64 // how much may be under way as far as memory goes
-	halfway          int64        // to free: there memory is measured again. The monitor's lock guards it
-	calm             atomic.Int64 // up to this number there is nothing to decide, nor to tell Options.Divide
+	olderSample, newerSample int64
+	sampledAt                time.Time
+	maxInFlight              atomic.Int64 // how much may be under way as far as memory goes
+	remeasureAt              int64        // to free: there memory is measured again. The monitor's lock guards it
+	fastPathLimit            atomic.Int64 // up to this number there is nothing to decide, nor to tell Options.Divide
 }
 
 // NewMonitor makes a Monitor.
 func NewMonitor(o Options) *Monitor {
-	m := &Monitor{o: o, most: int64(float64(o.Limit) * alivePart), samples: []metrics.Sample{
+	m := &Monitor{opts: o, maxLiveBytes: int64(float64(o.Limit) * liveFraction), samples: []metrics.Sample{
 		{Name: "/gc/heap/live:bytes"}, {Name: "/memory/classes/heap/stacks:bytes"}, {Name: "/memory/classes/os-stacks:bytes"},
 		{Name: "/memory/classes/metadata/mcache/inuse:bytes"}, {Name: "/memory/classes/metadata/mspan/inuse:bytes"},
 		{Name: "/memory/classes/metadata/other:bytes"}, {Name: "/memory/classes/other:bytes"},
 	}}
-	if m.o.Divide == nil {
-		m.o.Divide = func(int64) (int64, bool) { return math.MaxInt64, true }
+	if m.opts.OnWorkChange == nil {
+		m.opts.OnWorkChange = func(int64) (int64, bool) { return math.MaxInt64, true }
 	}
 	return m
 }
@@ -104,18 +104,18 @@ func NewMonitor(o Options) *Monitor {
 func (m *Monitor) SetLimit(limit int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.o.Limit, m.most = limit, int64(float64(limit)*alivePart)
-	m.measure()
+	m.opts.Limit, m.maxLiveBytes = limit, int64(float64(limit)*liveFraction)
+	m.measureLocked()
 }
 
 // Kind adds a kind of work, of which one takes at most cost bytes. under is how much is under way; its owner counts.
-func (m *Monitor) Kind(cost int64, under *atomic.Int64) *Kind {
-	k := &Kind{monitor: m, under: under, cost: cost, halfway: math.MaxInt64}
-	k.free.Store(math.MaxInt64)
+func (m *Monitor) AddWorkKind(cost int64, inFlight *atomic.Int64) *WorkKind {
+	k := &WorkKind{monitor: m, inFlight: inFlight, bytesPerUnit: cost, remeasureAt: math.MaxInt64}
+	k.maxInFlight.Store(math.MaxInt64)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.kinds = append(m.kinds, k)
-	m.measure()
+	m.measureLocked()
 	return k
 }
 
@@ -126,7 +126,7 @@ func (m *Monitor) Watch() {
 	}
 	runtime.AddCleanup(new([16]byte), func(m *Monitor) {
 		if m.mu.TryLock() { // else somebody measures just now
-			m.measure()
+			m.measureLocked()
 			m.mu.Unlock()
 		}
 		m.Watch()
@@ -137,72 +137,72 @@ func (m *Monitor) Watch() {
 func (m *Monitor) Close() { m.closed.Store(true) }
 
 // measure is called with the lock held.
-func (m *Monitor) measure() {
-	if m.o.Limit > 0 {
+func (m *Monitor) measureLocked() {
+	if m.opts.Limit > 0 {
 		metrics.Read(m.samples)
-		alive, young, work := int64(0), int64(0), int64(0)
+		live, rampingUp, work := int64(0), int64(0), int64(0)
 		for _, s := range m.samples {
-			alive += int64(s.Value.Uint64()) //nolint:gosec // memory
+			live += int64(s.Value.Uint64()) //nolint:gosec // memory
 		}
 		for _, k := range m.kinds {
-			under := k.under.Load()
-			work += under
-			young += k.young(under) * k.cost
+			inFlight := k.inFlight.Load()
+			work += inFlight
+			rampingUp += k.recentlyStarted(inFlight) * k.bytesPerUnit
 		}
 		for _, k := range m.kinds {
-			under, more := k.under.Load(), max(m.most-alive-young, 0)/k.cost
-			k.free.Store(max(under+more, m.o.Limit/always))
-			if k.halfway = math.MaxInt64; more >= worthALook {
-				k.halfway = under + more/2
+			inFlight, more := k.inFlight.Load(), max(m.maxLiveBytes-live-rampingUp, 0)/k.bytesPerUnit
+			k.maxInFlight.Store(max(inFlight+more, m.opts.Limit/guaranteedWorkBytes))
+			if k.remeasureAt = math.MaxInt64; more >= minRemeasureHeadroom {
+				k.remeasureAt = inFlight + more/2
 			}
 		}
-		m.limitHeap(alive)
-		if over := alive - m.most; over > 0 {
-			m.shed(over, work)
+		m.updateGCLimit(live)
+		if over := live - m.maxLiveBytes; over > 0 {
+			m.shedLocked(over, work)
 		}
 	}
-	m.divide()
+	m.notifyWorkLocked()
 }
 
 // worthALook is for how much more work there has to be room, for memory to be measured again when half of it has begun. Stacks grow without a collection: those of
 // 2,000 new tunnels take a third of what a small pod has.
-const worthALook = 64
+const minRemeasureHeadroom = 64
 
 // grownUp is how long work may take to reach its size: until then it counts in full beside what is alive of it.
-const grownUp = time.Second
+const rampUpTime = time.Second
 
 // young is how much of the work under way has begun a moment ago. It is called with the lock held.
-func (k *Kind) young(under int64) int64 {
-	if now := time.Now(); now.Sub(k.turned) >= grownUp {
-		k.before, k.recently, k.turned = k.recently, under, now
+func (k *WorkKind) recentlyStarted(inFlight int64) int64 {
+	if now := time.Now(); now.Sub(k.sampledAt) >= rampUpTime {
+		k.olderSample, k.newerSample, k.sampledAt = k.newerSample, inFlight, now
 	}
-	return max(under-k.before, 0)
+	return max(inFlight-k.olderSample, 0)
 }
 
 // limitHeap tells the collector what it has to keep to.
-func (m *Monitor) limitHeap(alive int64) {
-	limit := int64(collectorPart * float64(m.o.Limit))
-	if alive > m.most {
-		limit = m.o.Limit
+func (m *Monitor) updateGCLimit(live int64) {
+	limit := int64(gcLimitFraction * float64(m.opts.Limit))
+	if live > m.maxLiveBytes {
+		limit = m.opts.Limit
 	}
-	if m.heap.Swap(limit) != limit {
+	if m.gcLimit.Swap(limit) != limit {
 		go func() { // it waits for the end of a collection
-			m.setting.Lock()
-			defer m.setting.Unlock()
-			debug.SetMemoryLimit(m.heap.Load())
+			m.gcLimitMu.Lock()
+			defer m.gcLimitMu.Unlock()
+			debug.SetMemoryLimit(m.gcLimit.Load())
 		}()
 	}
 }
 
 // shed ends work when what has begun has taken more than was expected. It is called with the lock held.
-func (m *Monitor) shed(over, work int64) {
-	n := min(over/m.kinds[0].cost+1, work/20, work-m.o.Limit/always) // no more than a part at a time: memory that is free shows later
-	if n <= 0 || m.shedding || m.o.Share == nil {
+func (m *Monitor) shedLocked(over, work int64) {
+	n := min(over/m.kinds[0].bytesPerUnit+1, work/20, work-m.opts.Limit/guaranteedWorkBytes) // no more than a part at a time: memory that is free shows later
+	if n <= 0 || m.shedding || m.opts.FairShare == nil {
 		return
 	}
 	m.shedding = true
 	go func() {
-		m.o.Share.shed(n)
+		m.opts.FairShare.shed(n)
 		m.mu.Lock()
 		m.shedding = false
 		m.mu.Unlock()
@@ -210,74 +210,74 @@ func (m *Monitor) shed(over, work int64) {
 }
 
 // divideAgain is how soon Divide is told that there is less work.
-const divideAgain = time.Second
+const workRecheckInterval = time.Second
 
 // divide is called with the lock held.
-func (m *Monitor) divide() {
+func (m *Monitor) notifyWorkLocked() {
 	work := int64(0)
 	for _, k := range m.kinds {
-		work += k.under.Load()
+		work += k.inFlight.Load()
 	}
-	upTo, usual := m.o.Divide(work)
+	upTo, usual := m.opts.OnWorkChange(work)
 	for _, k := range m.kinds {
-		k.calm.Store(min(k.free.Load(), k.halfway, k.under.Load()+upTo-work))
+		k.fastPathLimit.Store(min(k.maxInFlight.Load(), k.remeasureAt, k.inFlight.Load()+upTo-work))
 	}
-	if !usual && !m.dividing {
-		m.dividing = true
-		time.AfterFunc(divideAgain, func() {
+	if !usual && !m.notifyScheduled {
+		m.notifyScheduled = true
+		time.AfterFunc(workRecheckInterval, func() {
 			m.mu.Lock()
 			defer m.mu.Unlock()
-			m.dividing = false
-			m.divide()
+			m.notifyScheduled = false
+			m.notifyWorkLocked()
 		})
 	}
 }
 
 // Enter tells whether work may go on that has just begun for a client; n is how much of its kind is under way with it.
-func (k *Kind) Enter(n int64, client netip.AddrPort) bool {
-	return k == nil || n <= k.calm.Load() || k.enter(client)
+func (k *WorkKind) Admit(n int64, client netip.AddrPort) bool {
+	return k == nil || n <= k.fastPathLimit.Load() || k.admitSlow(client)
 }
 
 // pauseShare times as long as a collection has taken passes before the next one that is asked for here.
-const pauseShare = 20
+const forcedGCDelayFactor = 20
 
 // enter has one caller collect garbage. The others do not wait for it: meanwhile they would take more memory than it finds.
-func (k *Kind) enter(client netip.AddrPort) bool {
+func (k *WorkKind) admitSlow(client netip.AddrPort) bool {
 	m := k.monitor
-	if k.fits() {
+	if k.fitsInMemory() {
 		if m.mu.TryLock() { // else somebody does it just now
-			if k.under.Load() > k.halfway {
-				m.measure()
+			if k.inFlight.Load() > k.remeasureAt {
+				m.measureLocked()
 			} else {
-				m.divide()
+				m.notifyWorkLocked()
 			}
 			m.mu.Unlock()
 		}
 		return true
 	}
-	return m.collect() && k.fits() || m.o.Share != nil && m.o.Share.Give(client)
+	return m.tryForceGC() && k.fitsInMemory() || m.opts.FairShare != nil && m.opts.FairShare.EvictFor(client)
 }
 
 // fits tells whether there is memory for what is under way.
-func (k *Kind) fits() bool { return k.under.Load() <= k.free.Load() }
+func (k *WorkKind) fitsInMemory() bool { return k.inFlight.Load() <= k.maxInFlight.Load() }
 
 // collect looks for garbage, unless somebody does, or has just done so.
-func (m *Monitor) collect() bool {
+func (m *Monitor) tryForceGC() bool {
 	began := time.Now()
 	if !m.mu.TryLock() {
 		return false
 	}
-	if m.busy || began.Sub(m.collected) <= pauseShare*m.took {
+	if m.collecting || began.Sub(m.lastGCAt) <= forcedGCDelayFactor*m.lastGCDuration {
 		m.mu.Unlock()
 		return false
 	}
-	m.busy = true
+	m.collecting = true
 	m.mu.Unlock()
 	runtime.GC()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.busy, m.collected = false, time.Now()
-	m.took = m.collected.Sub(began)
-	m.measure()
+	m.collecting, m.lastGCAt = false, time.Now()
+	m.lastGCDuration = m.lastGCAt.Sub(began)
+	m.measureLocked()
 	return true
 }

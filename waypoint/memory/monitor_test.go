@@ -11,93 +11,93 @@ import (
 )
 
 // tunnels are those of a connection, in each of which something goes on.
-type tunnels int
+type fakeTunnels int
 
-func (t *tunnels) AtWork() (all, stalled int) { return int(*t), 0 }
-func (t *tunnels) GiveUpOne() bool {
+func (t *fakeTunnels) BusyStreams() (all, stalled int) { return int(*t), 0 }
+func (t *fakeTunnels) ShedStream() bool {
 	*t--
 	return *t >= 0
 }
 
-var caller = netip.MustParseAddrPort("10.0.0.1:1234")
+var testClientAddr = netip.MustParseAddrPort("10.0.0.1:1234")
 
 // As much work begins as there is memory for, and a little in any case. Beyond that, a client gets in for whom another's work is ended.
-func TestLimit(t *testing.T) {
+func TestAdmissionFollowsMemoryLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
 	const limit = 512 << 20
-	others := tunnels(0)
-	r := NewMonitor(Options{Limit: limit, Share: NewFairShare(func() []Connection {
+	others := fakeTunnels(0)
+	r := NewMonitor(Options{Limit: limit, FairShare: NewFairShare(func() []Connection {
 		return []Connection{{Client: "another", Remote: netip.MustParseAddrPort("10.0.0.2:1234"), Tunnels: &others}}
 	})})
-	r.busy = true // with looking for garbage, of which there is none
-	var under atomic.Int64
-	k := r.Kind(32<<10, &under)
+	r.collecting = true // with looking for garbage, of which there is none
+	var inFlight atomic.Int64
+	k := r.AddWorkKind(32<<10, &inFlight)
 	begin := func() (n int64) {
-		for ; k.Enter(under.Add(1), caller); n++ {
+		for ; k.Admit(inFlight.Add(1), testClientAddr); n++ {
 			if n > limit/(32<<10) {
 				t.Fatal("there is always room")
 			}
 		}
-		under.Add(-1)
+		inFlight.Add(-1)
 		return n
 	}
 	bytes := float64(limit)
-	most := int64(alivePart*bytes) / (32 << 10)
+	most := int64(liveFraction*bytes) / (32 << 10)
 	if n := begin(); n < most*8/10 || n > most {
 		t.Errorf("%d of 32 KiB each may begin in an empty process; wanted some %d", n, most)
 	}
 	held := make([]byte, limit) // configuration, for instance
-	under.Store(0)
+	inFlight.Store(0)
 	runtime.GC()
 	r.mu.Lock()
-	r.measure()
+	r.measureLocked()
 	r.mu.Unlock()
-	if n := begin(); n != limit/always {
-		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/always)
+	if n := begin(); n != limit/guaranteedWorkBytes {
+		t.Errorf("%d may begin when there is no memory; wanted %d", n, limit/guaranteedWorkBytes)
 	}
 	r.SetLimit(2 * limit) // the pod has been resized
-	under.Store(0)
-	if n := begin(); n < 2*limit/always {
+	inFlight.Store(0)
+	if n := begin(); n < 2*limit/guaranteedWorkBytes {
 		t.Errorf("%d may begin after there has come memory", n)
 	}
 	r.SetLimit(limit)
-	under.Store(limit / always)
+	inFlight.Store(limit / guaranteedWorkBytes)
 	runtime.KeepAlive(held)
 	others = 10
-	time.Sleep(countAgain)
-	if !k.Enter(under.Add(1), caller) {
+	time.Sleep(recountInterval)
+	if !k.Admit(inFlight.Add(1), testClientAddr) {
 		t.Error("one that others had to make room for is refused")
 	}
 }
 
 // Without a limit, the number only matters to those who divide something by it.
-func TestWithoutLimit(t *testing.T) {
-	var told []int64
-	r := NewMonitor(Options{Divide: func(work int64) (int64, bool) {
-		told = append(told, work)
+func TestNoLimitAdmitsAllWork(t *testing.T) {
+	var reported []int64
+	r := NewMonitor(Options{OnWorkChange: func(work int64) (int64, bool) {
+		reported = append(reported, work)
 		if work <= 10 {
 			return 10, true
 		}
 		return math.MaxInt64, false
 	}})
 	var requests, sessions atomic.Int64
-	a, b := r.Kind(1, &requests), r.Kind(1, &sessions)
+	a, b := r.AddWorkKind(1, &requests), r.AddWorkKind(1, &sessions)
 	sessions.Store(5)
-	if !b.Enter(5, caller) {
+	if !b.Admit(5, testClientAddr) {
 		t.Error("refused")
 	}
 	for range 20 {
-		if !a.Enter(requests.Add(1), caller) {
+		if !a.Admit(requests.Add(1), testClientAddr) {
 			t.Fatal("refused")
 		}
 	}
 	r.mu.Lock() // The monitor's timer calls Divide again, with this lock held.
-	if len(told) != 3 || told[2] != 16 {
-		t.Errorf("told of %v", told)
+	if len(reported) != 3 || reported[2] != 16 {
+		t.Errorf("told of %v", reported)
 	}
 	r.mu.Unlock()
-	var none *Kind
-	if !none.Enter(1<<40, caller) {
+	var none *WorkKind
+	if !none.Admit(1<<40, testClientAddr) {
 		t.Error("refused by nobody")
 	}
 }

@@ -14,34 +14,34 @@ func TestStacksCountBeforeTheNextCollection(t *testing.T) {
 	const limit, cost, tunnels = 512 << 20, 32 << 10, 2000
 	defer debug.SetGCPercent(debug.SetGCPercent(-1))
 	runtime.GC()
-	var under atomic.Int64
+	var inFlight atomic.Int64
 	m := NewMonitor(Options{Limit: limit})
-	m.heap.Store(int64(collectorPart * float64(m.o.Limit))) // so that the test's own collector is told nothing
-	k := m.Kind(cost, &under)
-	before := k.free.Load()
+	m.gcLimit.Store(int64(gcLimitFraction * float64(m.opts.Limit))) // so that the test's own collector is told nothing
+	k := m.AddWorkKind(cost, &inFlight)
+	before := k.maxInFlight.Load()
 
 	var open, closed sync.WaitGroup
 	t.Cleanup(func() { closed.Wait(); runtime.GC() }) // other tests want an empty process
 	open.Add(tunnels)
 	for range tunnels {
-		closed.Go(func() { hold(16, func() { open.Done(); <-t.Context().Done() }) })
+		closed.Go(func() { waitWithDeepStack(16, func() { open.Done(); <-t.Context().Done() }) })
 	}
 	open.Wait()
-	for under.Load() <= before/2 {
-		if !k.Enter(under.Add(1), netip.AddrPort{}) {
-			t.Fatalf("request %d of %d is refused", under.Load(), before)
+	for inFlight.Load() <= before/2 {
+		if !k.Admit(inFlight.Add(1), netip.AddrPort{}) {
+			t.Fatalf("request %d of %d is refused", inFlight.Load(), before)
 		}
 	}
-	if now := k.free.Load(); now > before-tunnels/4 {
+	if now := k.maxInFlight.Load(); now > before-tunnels/4 {
 		t.Errorf("there is room for %d requests, and was for %d without the tunnels", now, before)
 	}
 }
 
 // hold waits with so many KiB on its stack.
-func hold(kib int, wait func()) byte {
+func waitWithDeepStack(kib int, wait func()) byte {
 	var frame [1 << 10]byte
 	if frame[kib] = 1; kib > 0 {
-		return hold(kib-1, wait) + frame[kib/2]
+		return waitWithDeepStack(kib-1, wait) + frame[kib/2]
 	}
 	wait()
 	return frame[0]

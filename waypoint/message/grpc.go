@@ -9,7 +9,7 @@ func IsGRPC(contentType string) bool {
 }
 
 // GRPCStatus is the grpc-status of an answer that has none, by its HTTP status. The mapping is Envoy's.
-func GRPCStatus(status int) int {
+func GRPCStatusFromHTTP(status int) int {
 	switch status {
 	case 400:
 		return 13 // INTERNAL
@@ -27,7 +27,7 @@ func GRPCStatus(status int) int {
 }
 
 // GRPCMessage is text as grpc-message has it: printable ASCII save "%" as it is, other bytes as %XX.
-func GRPCMessage[T string | []byte](text T) string {
+func EncodeGRPCMessage[T string | []byte](text T) string {
 	const hex = "0123456789ABCDEF"
 	var b []byte
 	for i := 0; i < len(text); i++ {

@@ -48,7 +48,7 @@ type Head struct {
 	Chunked bool
 
 	// Spelling is how the names of a head that came in HTTP/1.1 are to be written where it is sent on in HTTP/1.1; nil: in lower case.
-	Spelling *header.Spelling
+	NameCasing *header.NameCasing
 
 	Fields header.Fields
 }
@@ -73,7 +73,7 @@ func (h *Head) CopyFrom(src *Head) {
 // with its name, and over HTTP/1.1 "connection", so that a policy or a route can tell a WebSocket; Envoy keeps both headers then, and
 // drops them from all other requests.
 func (h *Head) Nth(name string, i int) (string, bool) {
-	if v, ours := h.outside(name); ours {
+	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != "" && i == 0
 	}
 	return h.Fields.Nth(name, i)
@@ -81,14 +81,14 @@ func (h *Head) Nth(name string, i int) (string, bool) {
 
 // Joined returns the values of all lines of a field, joined by commas, or a pseudo-header.
 func (h *Head) Joined(name string) (string, bool) {
-	if v, ours := h.outside(name); ours {
+	if v, isPseudo := h.pseudoHeader(name); isPseudo {
 		return v, v != ""
 	}
 	return h.Fields.Joined(name)
 }
 
 // outside returns what a head has beside its fields; ours is false for any other name.
-func (h *Head) outside(name string) (v string, ours bool) {
+func (h *Head) pseudoHeader(name string) (v string, isPseudo bool) {
 	switch name {
 	case ":method":
 		return h.Method, true
@@ -110,7 +110,7 @@ func (h *Head) outside(name string) (v string, ours bool) {
 func (h *Head) Get(name string) (string, bool) { return h.Nth(name, 0) }
 
 // Informational tells whether a response head is a 1xx other than 101: another head follows.
-func (h *Head) Informational() bool {
+func (h *Head) IsInformational() bool {
 	return h.Status >= 100 && h.Status < 200 && h.Status != 101
 }
 
@@ -182,57 +182,59 @@ type ResetError struct {
 	// Remote: the peer reset it (HTTP/2 RST_STREAM). Not Remote and not Lost: this side did.
 	Remote bool
 	// Lost: the connection under it ended or broke.
-	Lost bool
+	ConnLost bool
 	// Cause is the transport's error, if there was one.
 	Cause error
 }
 
 func (e *ResetError) Error() string {
-	who := "reset locally"
+	origin := "reset locally"
 	switch {
-	case e.Lost:
-		who = "connection lost"
+	case e.ConnLost:
+		origin = "connection lost"
 	case e.Remote:
-		who = "reset by the peer"
+		origin = "reset by the peer"
 	}
 	if e.Cause != nil {
-		return fmt.Sprintf("%s (code %d): %v", who, e.Code, e.Cause)
+		return fmt.Sprintf("%s (code %d): %v", origin, e.Code, e.Cause)
 	}
-	return fmt.Sprintf("%s (code %d)", who, e.Code)
+	return fmt.Sprintf("%s (code %d)", origin, e.Code)
 }
 
 func (e *ResetError) Unwrap() error { return e.Cause }
 
 // Refused tells whether the peer did not look at the request at all (REFUSED_STREAM, or a stream above the last one of a
 // GOAWAY): it may be sent again whatever its method (RFC 9113, 8.7).
-func (e *ResetError) Refused() bool { return e.Code == RefusedStream && (e.Remote || e.Lost) }
+func (e *ResetError) IsRefusedStream() bool {
+	return e.Code == RefusedStream && (e.Remote || e.ConnLost)
+}
 
 // Malformed is a message that breaks its protocol's rules. Status is the answer that a server gives to such a request;
 // Details is Envoy's response code detail; Reason is for people.
-type Malformed struct {
+type MalformedError struct {
 	Status  int
 	Details string
 	Reason  string
 }
 
-func (e *Malformed) Error() string { return "malformed message: " + e.Reason }
+func (e *MalformedError) Error() string { return "malformed message: " + e.Reason }
 
 // HeadTooLong refuses a head, or trailers, of more bytes than a codec takes. codec is "http1" or "http2": so Envoy's response code details begin.
-func HeadTooLong(codec string, most int) *Malformed {
-	size := strconv.Itoa(most) + " bytes"
-	if most%1024 == 0 {
-		size = strconv.Itoa(most/1024) + " KiB"
+func HeadersTooLarge(codec string, limit int) *MalformedError {
+	size := strconv.Itoa(limit) + " bytes"
+	if limit%1024 == 0 {
+		size = strconv.Itoa(limit/1024) + " KiB"
 	}
-	return &Malformed{431, codec + ".headers_too_large", "the headers exceed " + size}
+	return &MalformedError{431, codec + ".headers_too_large", "the headers exceed " + size}
 }
 
 // TooManyFields refuses a head, or trailers, of more fields than a codec takes.
-func TooManyFields(codec string, most int) *Malformed {
-	return &Malformed{431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(most) + " headers"}
+func TooManyHeaders(codec string, limit int) *MalformedError {
+	return &MalformedError{431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(limit) + " headers"}
 }
 
 // AsMalformed returns the *Malformed in err's chain, or nil.
-func AsMalformed(err error) *Malformed {
-	m, _ := errors.AsType[*Malformed](err)
+func AsMalformed(err error) *MalformedError {
+	m, _ := errors.AsType[*MalformedError](err)
 	return m
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestHeadAnswersForPseudoHeaders(t *testing.T) {
+func TestHeadReturnsPseudoHeaders(t *testing.T) {
 	h := &Head{Method: "GET", Scheme: "http", Authority: "Host:80", Path: "/a?b"}
 	h.Fields.Append("x-a", "1")
 	h.Fields.Append("x-a", "2")
@@ -38,29 +38,29 @@ func TestHeadAnswersForPseudoHeaders(t *testing.T) {
 }
 
 // What may be sent again is what nobody looked at.
-func TestRefused(t *testing.T) {
+func TestIsRefusedStream(t *testing.T) {
 	for want, e := range map[bool][]*ResetError{
-		true:  {{Code: RefusedStream, Remote: true}, {Code: RefusedStream, Lost: true}},
-		false: {{Code: RefusedStream}, {Code: Cancel, Remote: true}, {Lost: true, Cause: io.EOF}},
+		true:  {{Code: RefusedStream, Remote: true}, {Code: RefusedStream, ConnLost: true}},
+		false: {{Code: RefusedStream}, {Code: Cancel, Remote: true}, {ConnLost: true, Cause: io.EOF}},
 	} {
 		for _, r := range e {
-			if r.Refused() != want {
+			if r.IsRefusedStream() != want {
 				t.Errorf("%v: %v", r, !want)
 			}
 		}
 	}
-	err := fmt.Errorf("outer: %w", &ResetError{Lost: true, Cause: io.ErrUnexpectedEOF})
+	err := fmt.Errorf("outer: %w", &ResetError{ConnLost: true, Cause: io.ErrUnexpectedEOF})
 	if !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Error("the cause is lost")
 	}
-	if AsMalformed(fmt.Errorf("x: %w", &Malformed{Status: 400})).Status != 400 || AsMalformed(err) != nil {
+	if AsMalformed(fmt.Errorf("x: %w", &MalformedError{Status: 400})).Status != 400 || AsMalformed(err) != nil {
 		t.Error("AsMalformed")
 	}
 }
 
-func TestInformational(t *testing.T) {
+func TestIsInformational(t *testing.T) {
 	for status, want := range map[int]bool{99: false, 100: true, 101: false, 103: true, 199: true, 200: false} {
-		if (&Head{Status: status}).Informational() != want {
+		if (&Head{Status: status}).IsInformational() != want {
 			t.Errorf("%d", status)
 		}
 	}

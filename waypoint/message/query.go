@@ -8,30 +8,30 @@ import (
 
 // Parameter returns the first value of a query parameter; more: there is another one. Names and values are taken as read gives them, which is [AsSent] or
 // [Decoded]: Envoy's routes compare what was sent, its filters what is decoded.
-func (h *Head) Parameter(name string, read func(string) string) (value string, more, ok bool) {
+func (h *Head) QueryParam(name string, decode func(string) string) (value string, more, ok bool) {
 	_, query, _ := strings.Cut(h.Path, "?")
 	for query != "" {
 		var pair string
 		pair, query, _ = strings.Cut(query, "&")
 		k, v, _ := strings.Cut(pair, "=")
-		if k != name && read(k) != name {
+		if k != name && decode(k) != name {
 			continue
 		}
 		if ok {
 			return value, true, true
 		}
-		value, ok = read(v), true
+		value, ok = decode(v), true
 	}
 	return value, false, ok
 }
 
 // DelParameter removes all values of a query parameter, and leaves the rest as the client wrote it.
-func (h *Head) DelParameter(name string) {
+func (h *Head) DelQueryParam(name string) {
 	path, query, _ := strings.Cut(h.Path, "?")
 	out, separator := strings.Builder{}, byte('?')
 	out.WriteString(path)
 	for pair := range strings.SplitSeq(query, "&") {
-		if k, _, _ := strings.Cut(pair, "="); Decoded(k) != name && pair != "" {
+		if k, _, _ := strings.Cut(pair, "="); PercentDecode(k) != name && pair != "" {
 			out.WriteByte(separator)
 			out.WriteString(pair)
 			separator = '&'
@@ -41,10 +41,10 @@ func (h *Head) DelParameter(name string) {
 }
 
 // AsSent returns s.
-func AsSent(s string) string { return s }
+func NoDecode(s string) string { return s }
 
 // Decoded decodes %XX and leaves all else, "+" too, as Envoy does.
-func Decoded(s string) string {
+func PercentDecode(s string) string {
 	if strings.IndexByte(s, '%') < 0 {
 		return s
 	}

@@ -8,23 +8,23 @@ import (
 )
 
 // settling is how long the control plane may take for what a new pod needs, or for a reconnect, before that is a problem.
-const settling = 5 * time.Second
+const controlPlaneGrace = 5 * time.Second
 
 // OfIstiod is the source for an istiod that does not answer. started is when the waypoint was, and serving tells whether it has a configuration.
-func OfIstiod(client *xdsclient.Client, started time.Time, serving func() bool) Source {
+func IstiodSource(client *xdsclient.Client, started time.Time, serving func() bool) Source {
 	return func() []Problem {
 		st := client.Status()
 		since := cmp.Or(st.Since, started)
 		if st.Connected {
 			return nil
 		}
-		serves := Nobody
+		serves := ServesNone
 		if serving() {
-			serves = LastGood
+			serves = ServesLastGood
 		}
 		return []Problem{{
-			Kind: Istiod, Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied", Error: st.LastError, Serves: serves, Since: since, Due: since.Add(settling),
-			LookAt: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also check istiod's logs for errors about this pod.",
+			Kind: IstiodUnreachable, Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied", Error: st.LastError, Serves: serves, Since: since, ActiveAt: since.Add(controlPlaneGrace),
+			Hint: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also check istiod's logs for errors about this pod.",
 		}}
 	}
 }

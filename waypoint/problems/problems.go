@@ -21,38 +21,38 @@ type Kind string
 
 // The kinds, with what the log says of one.
 const (
-	Istiod      Kind = "istiod_away"        // no configuration comes
-	Certificate Kind = "certificate"        // there is none, or it ends and no new one has come
-	Clients     Kind = "clients_refused"    // certificates are refused, by the waypoint or by its clients
-	Service     Kind = "service_down"       // one that filters ask gives no answer
-	Port        Kind = "port_closed"        // a port cannot be opened
-	Refused     Kind = "config_refused"     // a part of the configuration cannot be honoured, and refuses
-	Behind      Kind = "config_behind"      // likewise, and its last good version serves
-	Inexact     Kind = "config_not_exactly" // it is honoured, but not to the letter
+	IstiodUnreachable      Kind = "istiod_away"        // no configuration comes
+	CertificateUnavailable Kind = "certificate"        // there is none, or it ends and no new one has come
+	CertificateRejected    Kind = "clients_refused"    // certificates are refused, by the waypoint or by its clients
+	ServiceDown            Kind = "service_down"       // one that filters ask gives no answer
+	PortClosed             Kind = "port_closed"        // a port cannot be opened
+	ConfigFailsClosed      Kind = "config_refused"     // a part of the configuration cannot be honoured, and refuses
+	ConfigStale            Kind = "config_behind"      // likewise, and its last good version serves
+	ConfigPartlySupported  Kind = "config_not_exactly" // it is honoured, but not to the letter
 )
 
 // Kinds are all of them.
-var Kinds = []Kind{Istiod, Certificate, Clients, Service, Port, Refused, Behind, Inexact}
+var AllKinds = []Kind{IstiodUnreachable, CertificateUnavailable, CertificateRejected, ServiceDown, PortClosed, ConfigFailsClosed, ConfigStale, ConfigPartlySupported}
 
-var messages = map[Kind]string{
-	Istiod:      "istiod is unreachable",
-	Certificate: "workload certificate is missing or has not been renewed",
-	Clients:     "connections are failing certificate verification",
-	Service:     "an external service that filters depend on is unavailable",
-	Port:        "failed to open a listener port",
-	Refused:     "invalid or unsupported configuration; the affected requests fail closed",
-	Behind:      "invalid or unsupported configuration; keeping the last valid version",
-	Inexact:     "some configuration is not fully supported",
+var logMessages = map[Kind]string{
+	IstiodUnreachable:      "istiod is unreachable",
+	CertificateUnavailable: "workload certificate is missing or has not been renewed",
+	CertificateRejected:    "connections are failing certificate verification",
+	ServiceDown:            "an external service that filters depend on is unavailable",
+	PortClosed:             "failed to open a listener port",
+	ConfigFailsClosed:      "invalid or unsupported configuration; the affected requests fail closed",
+	ConfigStale:            "invalid or unsupported configuration; keeping the last valid version",
+	ConfigPartlySupported:  "some configuration is not fully supported",
 }
 
 // Serves is what clients get meanwhile.
-type Serves string
+type ServingState string
 
 // What is served.
 const (
-	Everything Serves = "everything"
-	LastGood   Serves = "last_good" // the version from before
-	Nobody     Serves = "nobody"
+	ServesAll      ServingState = "everything"
+	ServesLastGood ServingState = "last_good" // the version from before
+	ServesNone     ServingState = "nobody"
 )
 
 // Problem is one that lasts.
@@ -60,16 +60,16 @@ type Problem struct {
 	Kind Kind `json:"kind"`
 	// Reason says in a sentence what is wrong, and LookAt who has to do what; "": the reason says it.
 	Reason string `json:"reason"`
-	LookAt string `json:"look_at,omitempty"`
+	Hint   string `json:"look_at,omitempty"`
 	// Error is what was said last, which changes while the reason is the same; "": nothing.
 	Error string `json:"error,omitempty"`
 	// Affects is the part of the configuration, or the clients; "": all of the waypoint.
-	Affects string `json:"affects,omitempty"`
-	Serves  Serves `json:"serves"`
+	Affects string       `json:"affects,omitempty"`
+	Serves  ServingState `json:"serves"`
 	// Since is when it began. A source that does not know leaves it to the list.
 	Since time.Time `json:"since"`
 	// Due is when it will count as a problem, unless something changes before. Until then nobody is told. Zero: it does now.
-	Due time.Time `json:"-"`
+	ActiveAt time.Time `json:"-"`
 }
 
 // Source says what is wrong at the moment, and what time alone will make so. Whatever else begins a problem has to ring the list's [Bell].
@@ -77,108 +77,108 @@ type Source func() []Problem
 
 // List has the problems of all its sources. All methods may be called from any goroutine.
 type List struct {
-	log     *slog.Logger
-	bell    Bell
-	sources []Source
+	log      *slog.Logger
+	notifier Notifier
+	sources  []Source
 
-	mu    sync.Mutex
-	since map[problem]time.Time
-	told  map[problem]bool // without affects
+	mu        sync.Mutex
+	firstSeen map[problemKey]time.Time
+	logged    map[problemKey]bool // without affects
 }
 
 // problem is what makes two the same one.
-type problem struct {
+type problemKey struct {
 	kind            Kind
 	reason, affects string
 }
 
 // New returns a list. Sources are called from any goroutine.
-func New(log *slog.Logger, bell Bell, sources ...Source) *List {
-	return &List{log: log, bell: bell, sources: sources}
+func New(log *slog.Logger, notifier Notifier, sources ...Source) *List {
+	return &List{log: log, notifier: notifier, sources: sources}
 }
 
 // Now returns what is wrong, the oldest first.
-func (l *List) Now() []Problem {
-	all, _ := l.ask()
+func (l *List) Current() []Problem {
+	all, _ := l.pollSources()
 	return all
 }
 
 // ask asks the sources. due is when the next problem that is not one yet will be; zero: there is none.
-func (l *List) ask() (all []Problem, due time.Time) {
+func (l *List) pollSources() (all []Problem, due time.Time) {
 	all = []Problem{}
 	for _, source := range l.sources {
 		for _, p := range source() {
-			if !p.Due.After(time.Now()) {
+			if !p.ActiveAt.After(time.Now()) {
 				all = append(all, p)
-			} else if due.IsZero() || p.Due.Before(due) {
-				due = p.Due
+			} else if due.IsZero() || p.ActiveAt.Before(due) {
+				due = p.ActiveAt
 			}
 		}
 	}
 	now := time.Now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	since := make(map[problem]time.Time, len(all))
+	since := make(map[problemKey]time.Time, len(all))
 	for i := range all {
 		p := &all[i]
-		id := problem{p.Kind, p.Reason, p.Affects}
-		if p.Kind == Behind || p.Kind == Refused { // the same part, with another mistake
+		id := problemKey{p.Kind, p.Reason, p.Affects}
+		if p.Kind == ConfigStale || p.Kind == ConfigFailsClosed { // the same part, with another mistake
 			id.reason = ""
 		}
 		if p.Since.IsZero() {
 			p.Since = now
-			if began, known := l.since[id]; known {
+			if began, known := l.firstSeen[id]; known {
 				p.Since = began
 			}
 		}
 		since[id] = p.Since
 	}
-	l.since = since
+	l.firstSeen = since
 	slices.SortStableFunc(all, func(a, b Problem) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects)) })
 	return all, due
 }
 
 // Tell writes what has begun, and what is over, into the log: one line for each reason, however many parts it concerns.
-func (l *List) Tell() { l.tell(l.Now()) }
+func (l *List) LogChanges() { l.logChanges(l.Current()) }
 
-func (l *List) tell(all []Problem) {
+func (l *List) logChanges(all []Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	parts, last := map[problem]int{}, map[Kind]bool{}
+	parts, last := map[problemKey]int{}, map[Kind]bool{}
 	for i := range all {
-		parts[problem{kind: all[i].Kind, reason: all[i].Reason}]++
+		parts[problemKey{kind: all[i].Kind, reason: all[i].Reason}]++
 		last[all[i].Kind] = true
 	}
 	for i := range all {
 		p := &all[i]
-		id := problem{kind: p.Kind, reason: p.Reason}
+		id := problemKey{kind: p.Kind, reason: p.Reason}
 		n := parts[id]
-		if n == 0 || l.told[id] {
+		if n == 0 || l.logged[id] {
 			continue
 		}
 		parts[id] = 0 // told for all
-		p.write(l.log, n)
+		p.writeLog(l.log, n)
 	}
-	for id := range l.told {
+	for id := range l.logged {
 		if !last[id.kind] {
 			last[id.kind] = true // once
-			l.log.Info("resolved: "+messages[id.kind], "problem", string(id.kind))
+			l.log.Info("resolved: "+logMessages[id.kind], "problem", string(id.kind))
 		}
 	}
-	l.told = map[problem]bool{}
+	l.logged = map[problemKey]bool{}
 	for id := range parts {
-		l.told[id] = true
+		l.logged[id] = true
 	}
 }
 
-func (p *Problem) write(log *slog.Logger, parts int) {
+func (p *Problem) writeLog(log *slog.Logger, parts int) {
 	level := slog.LevelWarn
-	if p.Serves == Nobody && p.Kind != Refused {
+	if p.Serves == ServesNone && p.Kind != ConfigFailsClosed {
 		level = slog.LevelError
 	}
 	attrs := []slog.Attr{slog.String("problem", string(p.Kind)), slog.String("why", p.Reason)}
-	if p.LookAt != "" {
-		attrs = append(attrs, slog.String("look_at", p.LookAt))
+	if p.Hint != "" {
+		attrs = append(attrs, slog.String("look_at", p.Hint))
 	}
 	if p.Error != "" {
 		attrs = append(attrs, slog.String("error", p.Error))
@@ -189,5 +189,5 @@ func (p *Problem) write(log *slog.Logger, parts int) {
 	if parts > 1 {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
-	log.LogAttrs(context.Background(), level, messages[p.Kind], append(attrs, slog.String("serves", string(p.Serves)))...)
+	log.LogAttrs(context.Background(), level, logMessages[p.Kind], append(attrs, slog.String("serves", string(p.Serves)))...)
 }

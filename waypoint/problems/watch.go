@@ -6,13 +6,13 @@ import (
 )
 
 // Bell wakes a goroutine that has to look at something, such as the watch over problems. While all is well the watch sleeps, so that a waypoint with nothing to do does nothing.
-type Bell chan struct{}
+type Notifier chan struct{}
 
 // NewBell returns one for [New], and for the sources.
-func NewBell() Bell { return make(Bell, 1) }
+func NewNotifier() Notifier { return make(Notifier, 1) }
 
 // Ring says that there is something to look at: a problem may have begun. It never waits, and may be called from any goroutine. Of a nil Bell it does nothing.
-func (b Bell) Ring() {
+func (b Notifier) Notify() {
 	select {
 	case b <- struct{}{}:
 	default: // it has been rung
@@ -21,9 +21,9 @@ func (b Bell) Ring() {
 
 const (
 	// every is how often the watch looks while something is wrong, and at most.
-	every = time.Second
+	pollInterval = time.Second
 	// afterRing keeps the watch out of the way of a push that is taking force: both want the configuration's lock.
-	afterRing = 200 * time.Millisecond
+	notifyDelay = 200 * time.Millisecond
 )
 
 // Run tells of problems until ctx ends, each within a second of its beginning or end.
@@ -31,32 +31,32 @@ func (l *List) Run(ctx context.Context) error {
 	var last time.Time
 	for {
 		select {
-		case <-time.After(max(afterRing, time.Until(last.Add(every)))):
+		case <-time.After(max(notifyDelay, time.Until(last.Add(pollInterval)))):
 		case <-ctx.Done():
 			return nil
 		}
 		select {
-		case <-l.bell: // this look is for it, too
+		case <-l.notifier: // this look is for it, too
 		default:
 		}
 		last = time.Now()
-		all, due := l.ask()
-		l.tell(all)
+		all, due := l.pollSources()
+		l.logChanges(all)
 		if len(all) == 0 {
-			l.sleep(ctx, due)
+			l.waitForEvent(ctx, due)
 		}
 	}
 }
 
 // sleep returns when the bell rings, a problem is due, or ctx ends.
-func (l *List) sleep(ctx context.Context, due time.Time) {
+func (l *List) waitForEvent(ctx context.Context, due time.Time) {
 	var alarm <-chan time.Time
 	if !due.IsZero() {
 		// Certificates end by the wall clock, which may be set while a timer runs.
 		alarm = time.After(min(time.Until(due), time.Minute))
 	}
 	select {
-	case <-l.bell:
+	case <-l.notifier:
 	case <-alarm:
 	case <-ctx.Done():
 	}

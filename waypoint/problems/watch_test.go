@@ -11,19 +11,19 @@ import (
 )
 
 // While all is well nobody is asked. The bell, or the time at which a problem is due, wakes the watch; then it looks each second until all is well again.
-func TestWatch(t *testing.T) {
+func TestRunPollsOnlyWhenNeeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var (
 			mu    sync.Mutex
 			log   bytes.Buffer
 			now   []Problem
-			looks int
+			polls int
 		)
-		bell := NewBell()
-		l := New(slog.New(slog.NewTextHandler(&log, nil)), bell, func() []Problem {
+		notifier := NewNotifier()
+		l := New(slog.New(slog.NewTextHandler(&log, nil)), notifier, func() []Problem {
 			mu.Lock()
 			defer mu.Unlock()
-			looks++
+			polls++
 			return now
 		})
 		go func() { _ = l.Run(t.Context()) }()
@@ -32,37 +32,37 @@ func TestWatch(t *testing.T) {
 			defer mu.Unlock()
 			now = all
 		}
-		after := func(d time.Duration, wantLooks int, want string) {
+		after := func(d time.Duration, wantPolls int, want string) {
 			t.Helper()
 			time.Sleep(d)
 			synctest.Wait()
 			mu.Lock()
 			defer mu.Unlock()
-			if said := log.String(); looks != wantLooks || !strings.Contains(said, want) || want == "" && said != "" {
-				t.Errorf("%d looks, want %d; the log has %q, want %q", looks, wantLooks, said, want)
+			if logged := log.String(); polls != wantPolls || !strings.Contains(logged, want) || want == "" && logged != "" {
+				t.Errorf("%d looks, want %d; the log has %q, want %q", polls, wantPolls, logged, want)
 			}
-			looks = 0
+			polls = 0
 			log.Reset()
 		}
 		after(time.Hour, 1, "")
 
-		set(Problem{Kind: Service, Reason: "down"})
-		bell.Ring()
-		after(afterRing, 1, "why=down")
+		set(Problem{Kind: ServiceDown, Reason: "down"})
+		notifier.Notify()
+		after(notifyDelay, 1, "why=down")
 		after(10*time.Second, 10, "")
 		set()
 		after(time.Hour, 1, "resolved: an external service")
 
 		for range 1000 { // pushes without a pause
-			bell.Ring()
+			notifier.Notify()
 			time.Sleep(10 * time.Millisecond)
 		}
 		after(time.Hour, 11, "")
 
-		set(Problem{Kind: Certificate, Reason: "ends", Due: time.Now().Add(time.Hour)}, Problem{Kind: Istiod, Reason: "away", Due: time.Now().Add(5 * time.Second)})
-		bell.Ring()
+		set(Problem{Kind: CertificateUnavailable, Reason: "ends", ActiveAt: time.Now().Add(time.Hour)}, Problem{Kind: IstiodUnreachable, Reason: "away", ActiveAt: time.Now().Add(5 * time.Second)})
+		notifier.Notify()
 		after(4*time.Second, 1, "")
-		if all := l.Now(); len(all) > 0 {
+		if all := l.Current(); len(all) > 0 {
 			t.Errorf("nothing is due, and the list has %+v", all)
 		}
 		after(2*time.Second, 2, "why=away")

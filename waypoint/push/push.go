@@ -37,14 +37,14 @@ import (
 type Options struct {
 	Compiler config.Options
 	Secrets  *identity.Store
-	InForce  *atomic.Pointer[compiled.Program]
+	Active   *atomic.Pointer[compiled.Config]
 	// Workloads takes what istiod says of workloads.
-	Workloads func(*xdsclient.Update) []xdsclient.Rejection
+	ApplyWorkloads func(*xdsclient.Update) []xdsclient.Rejection
 	// TakeForce puts a Program in force, of which the named clusters may differ from those before. The error says which port could not be opened.
-	TakeForce func(p *compiled.Program, clusters iter.Seq[string]) error
-	GC        *memory.GC
-	Bell      problems.Bell // rung when [Updater.Problems] may have more to say
-	Log       *slog.Logger
+	Activate        func(p *compiled.Config, clusters iter.Seq[string]) error
+	GC              *memory.Reclaimer
+	ProblemNotifier problems.Notifier // rung when [Updater.Problems] may have more to say
+	Log             *slog.Logger
 }
 
 // Updater turns what istiod sends into the Program in force.
@@ -56,37 +56,37 @@ type Updater struct {
 	XDS *xdsclient.Client // set before Run
 
 	// Figures for admin and metrics.
-	Compiles    atomic.Uint64
-	CompileTime atomic.Int64 // of the last one, nanoseconds
-	Swapped     atomic.Int64 // unix nanoseconds of the last swap; 0: there was none
+	CompileCount     atomic.Uint64
+	LastCompileNanos atomic.Int64 // of the last one, nanoseconds
+	LastActivated    atomic.Int64 // unix nanoseconds of the last swap; 0: there was none
 
 	compiler *config.Compiler
-	checker  *config.Checker // Apply's
-	changed  problems.Bell   // wakes Run: something came
+	checker  *config.Checker   // Apply's
+	wakeup   problems.Notifier // wakes Run: something came
 
-	mu      sync.Mutex
-	res     config.Resources
-	changes config.Changes // since the last compile
-	latest  *compiled.Program
-	fresh   map[string]bool // clusters that were touched by the compilations that Run has not seen yet
-	recheck atomic.Bool     // a secret has come or gone
+	mu                 sync.Mutex
+	resources          config.Resources
+	changes            config.Changes // since the last compile
+	latest             *compiled.Config
+	recompiledClusters map[string]bool // clusters that were touched by the compilations that Run has not seen yet
+	forceCompile       atomic.Bool     // a secret has come or gone
 
-	inForce *config.Report // the faults of the Program in force, from when somebody has asked last while it was the newest
+	activeReport *config.Report // the faults of the Program in force, from when somebody has asked last while it was the newest
 
-	touched  map[string]bool // Run's: clusters that may differ from those of the Program in force, or be gone
-	empty    withdrawal
-	received atomic.Int64 // bytes since the last swap
-	bindErr  atomic.Pointer[error]
+	pendingClusters map[string]bool // Run's: clusters that may differ from those of the Program in force, or be gone
+	emptyGuard      emptyConfigGuard
+	receivedBytes   atomic.Int64 // bytes since the last swap
+	bindErr         atomic.Pointer[error]
 }
 
 // retainAfter is how long secrets are kept that the configuration does not name any more, for requests which began before.
-const retainAfter = 5 * time.Second
+const secretRetentionDelay = 5 * time.Second
 
 // New returns an Updater without a configuration.
 func New(o Options) *Updater {
 	return &Updater{
-		Options: o, inForce: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(), changes: config.Changes{}, changed: problems.NewBell(),
-		fresh: map[string]bool{}, touched: map[string]bool{}, empty: withdrawal{log: o.Log, wait: withdrawalWait},
+		Options: o, activeReport: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(), changes: config.Changes{}, wakeup: problems.NewNotifier(),
+		recompiledClusters: map[string]bool{}, pendingClusters: map[string]bool{}, emptyGuard: emptyConfigGuard{log: o.Log, delay: emptyConfigDelay},
 	}
 }
 
@@ -94,15 +94,15 @@ func New(o Options) *Updater {
 func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 	switch up.TypeURL {
 	case xdsclient.TypeWorkload:
-		return u.Workloads(up)
+		return u.ApplyWorkloads(up)
 	case xdsclient.TypeSecret:
 		return u.applySecrets(up)
 	}
 	var rejected []xdsclient.Rejection
-	good := config.Set{}
+	good := config.ResourceSet{}
 	for _, r := range up.Changed {
-		u.received.Add(int64(r.Len()))
-		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, Fields: r.Fields}, u.accepted(up.TypeURL, r.Name))
+		u.receivedBytes.Add(int64(r.Len()))
+		accepted, invalid := u.checker.Accept(up.TypeURL, r.Name, config.Resource{Raw: r.Value, RawFields: r.Fields}, u.acceptedResource(up.TypeURL, r.Name))
 		for _, p := range invalid {
 			rejected = append(rejected, r.Reject(p.Field, p.Reason))
 		}
@@ -111,7 +111,7 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		}
 	}
 	u.mu.Lock()
-	if set := u.res.Of(up.TypeURL, true); set != nil {
+	if set := u.resources.ByType(up.TypeURL, true); set != nil {
 		maps.Copy(set, good)
 		for _, name := range up.Removed {
 			delete(set, name)
@@ -122,15 +122,15 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		u.compile()
 	}
 	u.mu.Unlock()
-	u.changed.Ring()
+	u.wakeup.Notify()
 	return rejected
 }
 
 // accepted returns the resource of that name that was accepted, if there is one.
-func (u *Updater) accepted(typeURL, name string) config.Resource {
+func (u *Updater) acceptedResource(typeURL, name string) config.Resource {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.res.Of(typeURL, false)[name]
+	return u.resources.ByType(typeURL, false)[name]
 }
 
 func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
@@ -139,7 +139,7 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 		m, err := r.Message()
 		if err == nil {
 			if sec, ok := m.(*tlsv3.Secret); ok {
-				err = u.Secrets.SetXDS(r.Name, r.Version, sec)
+				err = u.Secrets.SetXDSSecret(r.Name, r.Version, sec)
 			} else {
 				err = fmt.Errorf("expected a Secret, got %T", m)
 			}
@@ -149,9 +149,9 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 		}
 	}
 	for _, name := range up.Removed {
-		u.Secrets.RemoveXDS(name)
+		u.Secrets.MarkXDSSecretRemoved(name)
 	}
-	u.changed.Ring()
+	u.wakeup.Notify()
 	return rejected
 }
 
@@ -160,43 +160,43 @@ func (u *Updater) FiltersChanged() {
 	u.mu.Lock()
 	u.changes[xdsclient.TypeExtensionConfig] = append(u.changes[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
-	u.changed.Ring()
+	u.wakeup.Notify()
 }
 
 // Run compiles and swaps until ctx ends.
 func (u *Updater) Run(ctx context.Context) error {
-	cancel := u.Secrets.Subscribe(func(string) { u.recheck.Store(true); u.changed.Ring() }) // readiness and cold clusters may depend on it
+	cancel := u.Secrets.Subscribe(func(string) { u.forceCompile.Store(true); u.wakeup.Notify() }) // readiness and cold clusters may depend on it
 	defer cancel()
-	var withdrawalOver, waitOver <-chan time.Time
+	var emptyDelayOver, waitOver <-chan time.Time
 	for {
-		u.Bell.Ring() // The last round may have changed the list of problems.
+		u.ProblemNotifier.Notify() // The last round may have changed the list of problems.
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-u.changed:
-		case <-withdrawalOver:
+		case <-u.wakeup:
+		case <-emptyDelayOver:
 		case <-waitOver:
-			u.recheck.Store(true)
+			u.forceCompile.Store(true)
 		}
-		p := u.next()
+		p := u.compileLatest()
 		waitOver = u.nextTimeout()
-		if wait := u.empty.hold(u.InForce.Load(), p, u.XDS.Status().Streams); wait > 0 {
-			withdrawalOver = time.After(wait)
+		if wait := u.emptyGuard.remainingDelay(u.Active.Load(), p, u.XDS.Status().Streams); wait > 0 {
+			emptyDelayOver = time.After(wait)
 			continue
 		}
-		if u.Swapped.Load() != 0 || u.isComplete(p) {
-			u.swap(p)
+		if u.LastActivated.Load() != 0 || u.isComplete(p) {
+			u.activateConfig(p)
 		}
 	}
 }
 
 // next returns the newest Program, and notes which clusters may differ from those in force.
-func (u *Updater) next() *compiled.Program {
+func (u *Updater) compileLatest() *compiled.Config {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
-	maps.Copy(u.touched, u.fresh)
-	u.fresh = map[string]bool{}
+	maps.Copy(u.pendingClusters, u.recompiledClusters)
+	u.recompiledClusters = map[string]bool{}
 	return p
 }
 
@@ -205,7 +205,7 @@ func (u *Updater) next() *compiled.Program {
 func (u *Updater) nextTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if next := u.compiler.Waits(); !next.IsZero() {
+	if next := u.compiler.NextDeadline(); !next.IsZero() {
 		return time.After(time.Until(next))
 	}
 	return nil
@@ -213,36 +213,36 @@ func (u *Updater) nextTimeout() <-chan time.Time {
 
 // compile compiles what has changed, and asks istiod for what it names. The caller holds the lock: a push of one endpoint takes
 // milliseconds, and the answer to the next one is not late for it.
-func (u *Updater) compile() *compiled.Program {
+func (u *Updater) compile() *compiled.Config {
 	changes := u.changes
-	if !u.recheck.Swap(false) && changes.Len() == 0 && u.latest != nil {
+	if !u.forceCompile.Swap(false) && changes.Len() == 0 && u.latest != nil {
 		return u.latest
 	}
 	u.changes = config.Changes{}
 	began := time.Now()
-	p := u.compiler.CompileChanged(u.res, changes)
-	u.Compiles.Add(1)
-	u.CompileTime.Store(int64(time.Since(began)))
+	p := u.compiler.CompileChanged(u.resources, changes)
+	u.CompileCount.Add(1)
+	u.LastCompileNanos.Store(int64(time.Since(began)))
 	u.latest = p
-	for _, name := range u.compiler.Touched() {
-		u.fresh[name] = true
+	for _, name := range u.compiler.TouchedClusters() {
+		u.recompiledClusters[name] = true
 	}
 	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints name nothing
-		u.subscribe()
+		u.updateSubscriptions()
 	}
 	return p
 }
 
 // subscribe asks istiod for what the compiled configuration names.
-func (u *Updater) subscribe() {
-	added, gone := u.compiler.EDSChanges()
-	for _, name := range gone { // if it comes again, it has to wait for endpoints of its own
-		delete(u.res.Endpoints, name)
+func (u *Updater) updateSubscriptions() {
+	added, removed := u.compiler.EDSChanges()
+	for _, name := range removed { // if it comes again, it has to wait for endpoints of its own
+		delete(u.resources.Endpoints, name)
 	}
-	u.XDS.Unsubscribe(xdsclient.TypeEndpoint, gone...)
+	u.XDS.Unsubscribe(xdsclient.TypeEndpoint, removed...)
 	u.XDS.Subscribe(xdsclient.TypeEndpoint, added...)
-	u.setNames(xdsclient.TypeExtensionConfig, u.compiler.ECDSNames())
-	u.setNames(xdsclient.TypeRoute, u.compiler.RDSNames())
+	u.setSubscription(xdsclient.TypeExtensionConfig, u.compiler.ECDSNames())
+	u.setSubscription(xdsclient.TypeRoute, u.compiler.RDSNames())
 	var ads []string
 	for _, sec := range u.compiler.SecretNames() {
 		u.Secrets.Require(sec.Name)
@@ -256,9 +256,9 @@ func (u *Updater) subscribe() {
 // setNames subscribes to the sorted names and forgets all other resources of the
 // type. istiod does not report that such a resource was deleted, so a stale copy
 // would take effect if its name were used again.
-func (u *Updater) setNames(typeURL string, names []string) {
+func (u *Updater) setSubscription(typeURL string, names []string) {
 	u.XDS.SetNames(typeURL, names...)
-	maps.DeleteFunc(u.res.Of(typeURL, false), func(name string, _ config.Resource) bool {
+	maps.DeleteFunc(u.resources.ByType(typeURL, false), func(name string, _ config.Resource) bool {
 		_, subscribed := slices.BinarySearch(names, name)
 		return !subscribed
 	})
@@ -266,9 +266,9 @@ func (u *Updater) setNames(typeURL string, names []string) {
 
 // isComplete reports whether p can be the first Program. Like Envoy, the proxy
 // waits indefinitely for its first listeners, clusters and endpoints.
-func (u *Updater) isComplete(p *compiled.Program) bool {
+func (u *Updater) isComplete(p *compiled.Config) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
-	if len(p.Listeners) == 0 || !hasClusters || len(p.Warming) > 0 {
+	if len(p.Listeners) == 0 || !hasClusters || len(p.WarmingChains) > 0 {
 		return false
 	}
 	for _, c := range p.Clusters {
@@ -279,20 +279,20 @@ func (u *Updater) isComplete(p *compiled.Program) bool {
 	return true
 }
 
-func (u *Updater) swap(p *compiled.Program) {
-	err := u.TakeForce(p, maps.Keys(u.touched))
-	u.touched = map[string]bool{}
+func (u *Updater) activateConfig(p *compiled.Config) {
+	err := u.Activate(p, maps.Keys(u.pendingClusters))
+	u.pendingClusters = map[string]bool{}
 	u.bindErr.Store(&err)
-	u.Swapped.Store(time.Now().UnixNano()) // only now: readiness asks for it, and the ports have to be open by then
-	u.GC.Loaded(time.Duration(u.CompileTime.Load()), u.received.Swap(0))
-	time.AfterFunc(retainAfter, u.retainSecrets)
+	u.LastActivated.Store(time.Now().UnixNano()) // only now: readiness asks for it, and the ports have to be open by then
+	u.GC.RecordConfigLoad(time.Duration(u.LastCompileNanos.Load()), u.receivedBytes.Swap(0))
+	time.AfterFunc(secretRetentionDelay, u.pruneSecrets)
 }
 
 // retainSecrets forgets the secrets that the configuration in force does not name.
-func (u *Updater) retainSecrets() {
+func (u *Updater) pruneSecrets() {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.latest != u.InForce.Load() {
+	if u.latest != u.Active.Load() {
 		return // the next one is about to take force, and this will be asked again
 	}
 	var names []string

@@ -68,7 +68,7 @@ func (p *Plan) orEmpty() *Plan {
 // Connection rechecks a connection that the network filters of plan old
 // admitted.
 func Connection(old, current *Plan, c *filter.Conn) Result {
-	return compare(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
+	return comparePlans(old, current, func(p filter.Policy, _ int, stale bool) (*filter.Denial, bool) {
 		return p.Reevaluate(&filter.Exchange{Conn: c}, stale)
 	})
 }
@@ -80,7 +80,7 @@ type evaluator func(p filter.Policy, stages int, stale bool) (denial *filter.Den
 
 // compare walks the new plan and matches each of its stages with a stage of the
 // old plan, in order.
-func compare(old, current *Plan, evaluate evaluator) (result Result) {
+func comparePlans(old, current *Plan, evaluate evaluator) (result Result) {
 	if old == current {
 		return result
 	}

@@ -37,7 +37,7 @@ func denyIf(denied bool) *filter.Denial {
 // admit builds the plan for a list of filters and passes a request for /a with
 // "x-user: ann" through them. The filters are guard:NAME, user:VALUE and
 // path:VALUE (two transformers), and deny-user:VALUE and deny-path:VALUE.
-func admit(filters string) (*Plan, *Snapshots) {
+func buildPlanAndAdmit(filters string) (*Plan, *Snapshots) {
 	plan, snapshots := new(Plan), new(Snapshots)
 	x := &filter.Exchange{Request: &message.Head{Path: "/a"}}
 	x.Request.Fields.SetName("x-user", "ann")
@@ -66,7 +66,7 @@ func admit(filters string) (*Plan, *Snapshots) {
 	return plan, snapshots
 }
 
-func TestRequest(t *testing.T) {
+func TestRequestActionAfterPush(t *testing.T) {
 	for _, c := range []struct {
 		old, current string
 		want         Action
@@ -98,11 +98,11 @@ func TestRequest(t *testing.T) {
 		// The path that the client sent is not what a policy after a rewrite sees.
 		{"path:/b deny-path:/a", "path:/c deny-path:/a", Drain},
 	} {
-		old, snapshots := admit(c.old)
-		current, _ := admit(c.current)
+		old, snapshots := buildPlanAndAdmit(c.old)
+		current, _ := buildPlanAndAdmit(c.current)
 		clone := snapshots.Clone()
 		for name, s := range map[string]*Snapshots{"snapshots": snapshots, "clone": &clone} {
-			if got := Request(old, current, s, Fixed{}); got.Action != c.want || (got.Denial != nil) != (c.want == Deny) {
+			if got := Request(old, current, s, FixedAttributes{}); got.Action != c.want || (got.Denial != nil) != (c.want == Deny) {
 				t.Errorf("%q to %q (%s): got %+v, want action %d", c.old, c.current, name, got, c.want)
 			}
 		}

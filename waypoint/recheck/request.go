@@ -98,7 +98,7 @@ func sameHead(a, b *message.Head) bool {
 }
 
 // Fixed holds the attributes of a request that no filter changes.
-type Fixed struct {
+type FixedAttributes struct {
 	Conn *filter.Conn
 	// Remote and DirectRemote are the DownstreamRemote and DownstreamDirectRemote
 	// fields of the request's [telemetry.Record].
@@ -110,8 +110,8 @@ type Fixed struct {
 
 // Request rechecks a request that passed all HTTP filters of plan old. The
 // snapshots must have been saved during that pass.
-func Request(old, current *Plan, s *Snapshots, fixed Fixed) Result {
-	return compare(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
+func Request(old, current *Plan, s *Snapshots, fixed FixedAttributes) Result {
+	return comparePlans(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
 		if stale && !sameTarget(s.list[0].head, s.list[len(s.list)-1].head) {
 			// An old filter rewrote the target, and the new filters might do so too.
 			return nil, false

@@ -17,7 +17,7 @@ import (
 )
 
 // noted is like one, for a route of which something may be noted.
-func noted(t testing.TB, action string) *Route {
+func compileRouteWithNotes(t testing.TB, action string) *Route {
 	t.Helper()
 	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
 	if err != nil {
@@ -27,28 +27,28 @@ func noted(t testing.TB, action string) *Route {
 }
 
 func TestClustersAndWeights(t *testing.T) {
-	f := one(t, `route: {cluster: c, cluster_not_found_response_code: NOT_FOUND}`).Forward
+	f := compileOneRoute(t, `route: {cluster: c, cluster_not_found_response_code: NOT_FOUND}`).Forward
 	if f.NotFoundStatus != 404 || !reflect.DeepEqual(f.Clusters, []WeightedCluster{{Name: "c", Weight: 1}}) {
 		t.Errorf("one cluster: %+v", f)
 	}
-	f = one(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
-	if f.TotalWeight != 1<<32-1 || f.Choose(1<<32-3).Name != "a" || f.Choose(1<<32-2).Name != "b" {
+	f = compileOneRoute(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 4294967294}, {name: b, weight: 1}]}}`).Forward
+	if f.TotalWeight != 1<<32-1 || f.PickCluster(1<<32-3).Name != "a" || f.PickCluster(1<<32-2).Name != "b" {
 		t.Errorf("the greatest sum of weights: %+v", f)
 	}
-	f = one(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).Forward
+	f = compileOneRoute(t, `route: {weighted_clusters: {clusters: [{name: a, weight: 1}, {name: b, weight: 1}, {name: c, weight: 1}]}}`).Forward
 	for i, want := range []string{"a", "b", "c", "a"} {
-		if got := f.Choose(uint64(i)).Name; got != want {
+		if got := f.PickCluster(uint64(i)).Name; got != want {
 			t.Errorf("%d chooses %s, want %s", i, got, want)
 		}
 	}
 }
 
 // With max_stream_duration its own limit on grpc-timeout holds, and not max_grpc_timeout.
-func TestLimitOnGRPCTimeout(t *testing.T) {
+func TestMaxStreamDurationOverridesMaxGRPCTimeout(t *testing.T) {
 	for setting, want := range map[string]time.Duration{`{}`: 0, `{grpc_timeout_header_max: 2s}`: 2 * time.Second} {
-		r := noted(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
-		if f := r.Forward; f.MaxGRPCTimeout != want || f.GRPCTimeout != (want != 0) {
-			t.Errorf("%s: %t, up to %v", setting, f.GRPCTimeout, f.MaxGRPCTimeout)
+		r := compileRouteWithNotes(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
+		if f := r.Forward; f.MaxGRPCTimeout != want || f.UseGRPCTimeout != (want != 0) {
+			t.Errorf("%s: %t, up to %v", setting, f.UseGRPCTimeout, f.MaxGRPCTimeout)
 		}
 	}
 }
@@ -56,23 +56,23 @@ func TestLimitOnGRPCTimeout(t *testing.T) {
 func TestRetryBounds(t *testing.T) {
 	const priorities = `retry_priority: {name: p, typed_config: {update_frequency: 1,
 		"@type": type.googleapis.com/envoy.extensions.retry.priority.previous_priorities.v3.PreviousPrioritiesConfig}}`
-	for policy, change := range map[string]func(*Retry){
-		`num_retries: 0`: func(r *Retry) { r.Max = 0 },
-		`host_selection_retry_max_attempts: 1000000`:            func(r *Retry) { r.HostAttempts = 65536 },
-		`retry_back_off: {base_interval: 1s}`:                   func(r *Retry) { r.BackoffBase, r.BackoffMax = time.Second, 10*time.Second },
-		`retry_back_off: {base_interval: 1s, max_interval: 1s}`: func(r *Retry) { r.BackoffBase, r.BackoffMax = time.Second, time.Second },
-		priorities: func(r *Retry) { r.PreviousPriorities = 1 },
+	for policy, change := range map[string]func(*RetryPolicy){
+		`num_retries: 0`: func(r *RetryPolicy) { r.MaxRetries = 0 },
+		`host_selection_retry_max_attempts: 1000000`:            func(r *RetryPolicy) { r.MaxHostPicks = 65536 },
+		`retry_back_off: {base_interval: 1s}`:                   func(r *RetryPolicy) { r.BackoffBase, r.BackoffMax = time.Second, 10*time.Second },
+		`retry_back_off: {base_interval: 1s, max_interval: 1s}`: func(r *RetryPolicy) { r.BackoffBase, r.BackoffMax = time.Second, time.Second },
+		priorities: func(r *RetryPolicy) { r.PriorityUpdateFrequency = 1 },
 	} {
-		want := &Retry{Max: 1, HostAttempts: 1, BackoffBase: 25 * time.Millisecond, BackoffMax: 250 * time.Millisecond}
+		want := &RetryPolicy{MaxRetries: 1, MaxHostPicks: 1, BackoffBase: 25 * time.Millisecond, BackoffMax: 250 * time.Millisecond}
 		change(want)
-		if got := one(t, `route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
+		if got := compileOneRoute(t, `route: {cluster: c, retry_policy: {`+policy+`}}`).Forward.Retry; !reflect.DeepEqual(got, want) {
 			t.Errorf("%s:\n got %+v\nwant %+v", policy, got, want)
 		}
 	}
 }
 
 // The most specific level that has mirrors says which there are. One whose cluster is in a header gets no copies.
-func TestMirrorsOfLevels(t *testing.T) {
+func TestMostSpecificMirrorsApply(t *testing.T) {
 	cfg, _, err := compileYAML(t, `{request_mirror_policies: [{cluster: of-config}], virtual_hosts: [
 		{name: v, domains: ["*"], request_mirror_policies: [{cluster: of-host}], routes: [
 			{match: {path: /a}, route: {cluster: c}},
@@ -88,7 +88,7 @@ func TestMirrorsOfLevels(t *testing.T) {
 }
 
 // A denominator that is not known counts as a hundred.
-func TestUnknownDenominators(t *testing.T) {
+func TestUnknownDenominatorMeansHundred(t *testing.T) {
 	for _, denominator := range []string{"3", "-1"} {
 		cfg, _, err := compileYAML(t, `{request_mirror_policies: [{cluster: m, runtime_fraction: {default_value: {numerator: 5, denominator: `+denominator+`}}}],
 			virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, route: {cluster: c}}]}]}`)
@@ -110,68 +110,68 @@ func TestSubstitutions(t *testing.T) {
 		{`\0`, 0, "${0}"}, {`\9x`, 9, "${9}x"}, {`\10`, 10, "${1}0"}, {`a\\`, 0, `a\`}, {`\\1`, 1, `\1`}, {`$1`, 1, "$$1"},
 		{`\2`, 1, ""}, {`a\`, 1, ""}, {`\/`, 9, ""}, {`\:`, 10, ""},
 	} {
-		if got, ok := Substitution(c.text, c.groups); got != c.want || ok != (c.want != "") {
+		if got, ok := ConvertSubstitution(c.text, c.groups); got != c.want || ok != (c.want != "") {
 			t.Errorf("%s with %d groups: %q, %t, want %q", c.text, c.groups, got, ok, c.want)
 		}
 	}
 }
 
-func TestLongestBodyFromAFile(t *testing.T) {
+func TestFileBodySizeLimit(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "body")
-	for size, taken := range map[int]bool{1 << 20: true, 1<<20 + 1: false} {
+	for size, accepted := range map[int]bool{1 << 20: true, 1<<20 + 1: false} {
 		if err := os.WriteFile(name, make([]byte, size), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		cfg, _, err := compileYAML(t, fmt.Sprintf(`{virtual_hosts: [{name: v, domains: ["*"], routes: [
 			{match: {prefix: /}, direct_response: {status: 200, body: {filename: %q}}}]}]}`, name))
-		if (err == nil) != taken || taken && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size {
+		if (err == nil) != accepted || accepted && len(cfg.VirtualHosts[0].Routes[0].Direct.Body) != size {
 			t.Errorf("%d bytes: %v", size, err)
 		}
 	}
 }
 
-func TestWhichDirectResponsesHaveALocation(t *testing.T) {
+func TestDirectResponseLocationByStatus(t *testing.T) {
 	for status, want := range map[int]bool{200: false, 201: true, 299: false, 300: true, 399: true, 400: false} {
-		if got := (&Direct{Status: status}).Location(request("h", "/")); (got != "") != want {
+		if got := (&DirectResponse{Status: status}).Location(newRequest("h", "/")); (got != "") != want {
 			t.Errorf("%d: %q", status, got)
 		}
 	}
 }
 
 // Without anything to hash, the balancer is to pick as if there were no policy.
-func TestNothingToHash(t *testing.T) {
-	unasked := func(*HashPolicy) string { return "made" }
+func TestHashWithoutInputReturnsFalse(t *testing.T) {
+	newCookie := func(*HashPolicy) string { return "made" }
 	for _, policy := range []string{
 		`{header: {header_name: x-none}}`, `{query_parameter: {name: none}}`, `{cookie: {name: none}}`, `{connection_properties: {source_ip: true}}`,
 	} {
-		f := one(t, "route: {cluster: c, hash_policy: ["+policy+"]}").Forward
-		if got, ok := f.Hash(request("h", "/"), netip.Addr{}, unasked); ok || got != 0 {
+		f := compileOneRoute(t, "route: {cluster: c, hash_policy: ["+policy+"]}").Forward
+		if got, ok := f.Hash(newRequest("h", "/"), netip.Addr{}, newCookie); ok || got != 0 {
 			t.Errorf("%s: %x, %t", policy, got, ok)
 		}
 	}
-	r := noted(t, `route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
+	r := compileRouteWithNotes(t, `route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
 		t.Errorf("policies that name nothing: %+v", got)
 	}
 }
 
 // No bit of a policy's hash is lost when the next one is added.
-func TestHashesAreTurned(t *testing.T) {
-	f := one(t, `route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
+func TestCombinedHashIsRotated(t *testing.T) {
+	f := compileOneRoute(t, `route: {cluster: c, hash_policy: [{header: {header_name: x-a}}, {header: {header_name: x-a}}]}`).Forward
 	for _, v := range strings.Split("abcdefgh", "") {
 		sum := xxhash.Sum64String(v)
-		if got, _ := f.Hash(request("h", "/", "x-a", v), netip.Addr{}, noCookie); got != (sum<<1|sum>>63)^sum {
+		if got, _ := f.Hash(newRequest("h", "/", "x-a", v), netip.Addr{}, noCookie); got != (sum<<1|sum>>63)^sum {
 			t.Errorf("%s: %x", v, got)
 		}
 	}
 }
 
 // Max-Age is in whole seconds. A cookie without one lasts for the session.
-func TestAgeOfCookies(t *testing.T) {
+func TestCookieMaxAge(t *testing.T) {
 	for ttl, want := range map[string]string{
 		``: `sid="v"; HttpOnly`, `, ttl: 0s`: `sid="v"; HttpOnly`, `, ttl: 0.9s`: `sid="v"; HttpOnly`, `, ttl: 1s`: `sid="v"; Max-Age=1; HttpOnly`,
 	} {
-		p := one(t, `route: {cluster: c, hash_policy: [{cookie: {name: sid`+ttl+`}}]}`).Forward.HashPolicies[0]
+		p := compileOneRoute(t, `route: {cluster: c, hash_policy: [{cookie: {name: sid`+ttl+`}}]}`).Forward.HashPolicies[0]
 		if got := p.SetCookie("v"); got != want {
 			t.Errorf("%q: %s, want %s", ttl, got, want)
 		}
@@ -185,15 +185,15 @@ func TestChangesResponses(t *testing.T) {
 		"response" + add: true, "response" + remove: true, "response" + add + "response" + remove: true,
 	} {
 		// The weighted cluster is a later level, which changes nothing.
-		if got := one(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).Host.Config.ChangesResponses; got != want {
+		if got := compileOneRoute(t, ops+`route: {weighted_clusters: {clusters: [{name: c, weight: 1}]}}`).VirtualHost.Config.ChangesResponses; got != want {
 			t.Errorf("%q: %t", ops, got)
 		}
 	}
 }
 
 // Operators see the response at hand; the record is as before afterwards.
-func TestResponseLeavesTheRecord(t *testing.T) {
-	r := one(t, `response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
+func TestApplyResponseRestoresRecord(t *testing.T) {
+	r := compileOneRoute(t, `response_headers_to_add: [{header: {key: x-code, value: "%RESPONSE_CODE%"}}], route: {cluster: c}`)
 	h, before := &message.Head{Status: 201}, &message.Head{Status: 100}
 	rec := &telemetry.Record{ResponseHeaders: before, ResponseCode: 100}
 	r.ApplyResponse(h, nil, rec)

@@ -21,7 +21,7 @@ import (
 const defaultTimeout = 15 * time.Second
 
 // forward compiles a RouteAction.
-func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, err error) {
+func (c *compiler) compileForward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus: 503, Timeout: xdsvalue.Duration(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
@@ -39,52 +39,52 @@ func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *rou
 	case *routev3.RouteAction_ClusterHeader:
 		f.ClusterHeader = strings.ToLower(to.ClusterHeader)
 	case *routev3.RouteAction_WeightedClusters:
-		if err = c.weighted(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
-			return nil, at("weighted_clusters", err)
+		if err = c.compileWeightedClusters(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
+			return nil, wrapFieldError("weighted_clusters", err)
 		}
 	default: // refused by the audit
 	}
-	if err = c.rewrites(f, a, path); err != nil {
+	if err = c.compileRewrites(f, a, path); err != nil {
 		return nil, err
 	}
-	c.timeouts(f, a, path)
-	if err = f.upgrades(a.GetUpgradeConfigs()); err != nil {
+	c.compileTimeouts(f, a, path)
+	if err = f.compileUpgrades(a.GetUpgradeConfigs()); err != nil {
 		return nil, err
 	}
 	policy, where := a.GetRetryPolicy(), path+".retry_policy"
 	if policy == nil {
 		policy, where = v.GetRetryPolicy(), "the virtual host's retry_policy"
 	}
-	if f.Retry, err = c.retry(policy, where); err != nil {
-		return nil, at("retry_policy", err)
+	if f.Retry, err = c.compileRetry(policy, where); err != nil {
+		return nil, wrapFieldError("retry_policy", err)
 	}
-	if f.Mirrors, err = c.mirrors(a, path, v); err != nil {
+	if f.Mirrors, err = c.compileMirrors(a, path, v); err != nil {
 		return nil, err
 	}
-	if f.HashPolicies, err = c.hashPolicies(path, a.GetHashPolicy()); err != nil {
+	if f.HashPolicies, err = c.compileHashPolicies(path, a.GetHashPolicy()); err != nil {
 		return nil, err
 	}
 	f.IncludeHostLimits = a.GetIncludeVhRateLimits().GetValue()
-	f.RateLimits, err = c.rateLimits(path, a.GetRateLimits())
-	return f, c.spare(path, err)
+	f.RateLimits, err = c.compileRateLimits(path, a.GetRateLimits())
+	return f, c.failRouteIfUnsupported(path, err)
 }
 
-func (c *compiler) weighted(f *Forward, w *routev3.WeightedCluster, path string) error {
+func (c *compiler) compileWeightedClusters(f *Forward, w *routev3.WeightedCluster, path string) error {
 	var sum uint64
 	for i, wc := range w.GetClusters() {
-		here := index("clusters", i)
+		fieldPath := indexPath("clusters", i)
 		if wc.GetWeight() == nil {
-			return fmt.Errorf("%s %q: weight is missing", here, wc.GetName())
+			return fmt.Errorf("%s %q: weight is missing", fieldPath, wc.GetName())
 		}
 		if (wc.GetName() == "") == (wc.GetClusterHeader() == "") {
-			return fmt.Errorf("%s: exactly one of name and cluster_header must be set", here)
+			return fmt.Errorf("%s: exactly one of name and cluster_header must be set", fieldPath)
 		}
 		out := WeightedCluster{Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral()}
 		sum += uint64(out.Weight)
-		err := c.level(&out.Level, path+"."+here, wc.GetRequestHeadersToAdd(), wc.GetRequestHeadersToRemove(),
+		err := c.compileScope(&out.Scope, path+"."+fieldPath, wc.GetRequestHeadersToAdd(), wc.GetRequestHeadersToRemove(),
 			wc.GetResponseHeadersToAdd(), wc.GetResponseHeadersToRemove(), wc.GetTypedPerFilterConfig())
 		if err != nil {
-			return at(here, err)
+			return wrapFieldError(fieldPath, err)
 		}
 		f.Clusters = append(f.Clusters, out)
 	}
@@ -98,7 +98,7 @@ func (c *compiler) weighted(f *Forward, w *routev3.WeightedCluster, path string)
 	return nil
 }
 
-func (c *compiler) rewrites(f *Forward, a *routev3.RouteAction, path string) (err error) {
+func (c *compiler) compileRewrites(f *Forward, a *routev3.RouteAction, path string) (err error) {
 	n := 0
 	for _, set := range []bool{f.PrefixRewrite != "", a.GetRegexRewrite() != nil, a.GetPathRewrite() != "", a.GetPathRewritePolicy() != nil} {
 		if set {
@@ -108,51 +108,51 @@ func (c *compiler) rewrites(f *Forward, a *routev3.RouteAction, path string) (er
 	if n > 1 {
 		return errors.New("only one of prefix_rewrite, regex_rewrite, path_rewrite and path_rewrite_policy may be set")
 	}
-	if f.RegexRewrite, err = c.regexRewrite(path+".regex_rewrite", a.GetRegexRewrite()); err != nil {
-		return at("regex_rewrite", err)
+	if f.RegexRewrite, err = c.compileRegexRewrite(path+".regex_rewrite", a.GetRegexRewrite()); err != nil {
+		return wrapFieldError("regex_rewrite", err)
 	}
 	if p := a.GetPathRewrite(); p != "" {
-		if f.PathFormat, err = c.format(path+".path_rewrite", p); err != nil {
-			return at("path_rewrite", err)
+		if f.PathFormat, err = c.compileFormat(path+".path_rewrite", p); err != nil {
+			return wrapFieldError("path_rewrite", err)
 		}
 	}
 	switch h := a.GetHostRewriteSpecifier().(type) {
 	case *routev3.RouteAction_HostRewriteLiteral:
 		f.HostRewrite = h.HostRewriteLiteral
 	case *routev3.RouteAction_AutoHostRewrite:
-		f.AutoHost = h.AutoHostRewrite.GetValue()
+		f.AutoHostRewrite = h.AutoHostRewrite.GetValue()
 	case *routev3.RouteAction_HostRewriteHeader:
-		f.HostHeader = strings.ToLower(h.HostRewriteHeader)
+		f.HostRewriteHeader = strings.ToLower(h.HostRewriteHeader)
 	case *routev3.RouteAction_HostRewritePathRegex:
-		f.HostPathRegex, err = c.regexRewrite(path+".host_rewrite_path_regex", h.HostRewritePathRegex)
-		return at("host_rewrite_path_regex", err)
+		f.HostPathRegex, err = c.compileRegexRewrite(path+".host_rewrite_path_regex", h.HostRewritePathRegex)
+		return wrapFieldError("host_rewrite_path_regex", err)
 	case *routev3.RouteAction_HostRewrite:
-		f.HostFormat, err = c.format(path+".host_rewrite", h.HostRewrite)
-		return at("host_rewrite", err)
+		f.HostFormat, err = c.compileFormat(path+".host_rewrite", h.HostRewrite)
+		return wrapFieldError("host_rewrite", err)
 	}
 	return nil
 }
 
 // regexRewrite compiles an expression that need not match all. nil stays nil.
-func (c *compiler) regexRewrite(path string, m *matcherv3.RegexMatchAndSubstitute) (*RegexRewrite, error) {
+func (c *compiler) compileRegexRewrite(path string, m *matcherv3.RegexMatchAndSubstitute) (*RegexRewrite, error) {
 	if m == nil {
 		return nil, nil
 	}
 	re, err := regexp.Compile(m.GetPattern().GetRegex())
 	if err != nil {
-		return nil, at("pattern", err)
+		return nil, wrapFieldError("pattern", err)
 	}
-	s, ok := Substitution(m.GetSubstitution(), re.NumSubexp())
+	s, ok := ConvertSubstitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy takes it, and RE2 then replaces nothing.
-		c.note(path+".substitution", fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped", m.GetSubstitution()))
+		c.addNote(path+".substitution", fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped", m.GetSubstitution()))
 		s = "${0}"
 	}
 	return &RegexRewrite{re, s}, nil
 }
 
 // Substitution turns RE2's form, in which \1 is a group, into Go's ${1}.
-func Substitution(s string, groups int) (string, bool) {
+func ConvertSubstitution(s string, groups int) (string, bool) {
 	var b strings.Builder
 	for i := 0; i < len(s); i++ {
 		switch {
@@ -175,33 +175,33 @@ func Substitution(s string, groups int) (string, bool) {
 
 // timeouts reads the limits beside timeout. istiod sends the deprecated max_grpc_timeout like that one. With max_stream_duration Envoy looks
 // at that instead of max_grpc_timeout; its limit on grpc-timeout is taken as one here.
-func (c *compiler) timeouts(f *Forward, a *routev3.RouteAction, path string) {
-	f.IdleTimeout, f.MaxStreamDuration = override(a.GetIdleTimeout()), override(a.GetMaxStreamDuration().GetMaxStreamDuration())
+func (c *compiler) compileTimeouts(f *Forward, a *routev3.RouteAction, path string) {
+	f.IdleTimeout, f.MaxStreamDuration = timeoutOverride(a.GetIdleTimeout()), timeoutOverride(a.GetMaxStreamDuration().GetMaxStreamDuration())
 	if a.GetMaxStreamDuration() == nil {
 		if t := a.GetMaxGrpcTimeout(); t != nil {
-			f.GRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
+			f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
 		}
 		return
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
-		f.GRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
-		c.note(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
+		f.UseGRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
+		c.addNote(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
 	}
 }
 
 // override reads a limit that takes the place of the connection manager's: 0 if it is not set, negative if there is to be none.
-func override(d *durationpb.Duration) time.Duration {
+func timeoutOverride(d *durationpb.Duration) time.Duration {
 	if d == nil {
 		return 0
 	}
 	return cmp.Or(d.AsDuration(), -1)
 }
 
-func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
+func (f *Forward) compileUpgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
-		if _, twice := f.Upgrades[token]; twice {
-			return fmt.Errorf("%s: duplicate upgrade_type %q", index("upgrade_configs", i), u.GetUpgradeType())
+		if _, duplicate := f.Upgrades[token]; duplicate {
+			return fmt.Errorf("%s: duplicate upgrade_type %q", indexPath("upgrade_configs", i), u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}
@@ -210,15 +210,15 @@ func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
-				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q", index("upgrade_configs", i), u.GetUpgradeType())
+				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q", indexPath("upgrade_configs", i), u.GetUpgradeType())
 			}
-			f.Connect = on
+			f.TerminatesConnect = on
 		}
 	}
 	return nil
 }
 
-func (c *compiler) redirect(a *routev3.RedirectAction, path string, m *Match) (*Redirect, error) {
+func (c *compiler) compileRedirect(a *routev3.RedirectAction, path string, m *Match) (*Redirect, error) {
 	r := &Redirect{
 		Status: 301, HTTPS: a.GetHttpsRedirect(), Scheme: a.GetSchemeRedirect(), Host: a.GetHostRedirect(), Port: a.GetPortRedirect(),
 		Path: a.GetPathRedirect(), PrefixRewrite: a.GetPrefixRewrite(), StripQuery: a.GetStripQuery(), match: m,
@@ -234,18 +234,18 @@ func (c *compiler) redirect(a *routev3.RedirectAction, path string, m *Match) (*
 		r.Status = 308
 	}
 	if r.StripQuery && strings.Contains(r.Path, "?") {
-		c.note(path+".strip_query", "does not remove the query string in path_redirect")
+		c.addNote(path+".strip_query", "does not remove the query string in path_redirect")
 	}
 	var err error
-	r.RegexRewrite, err = c.regexRewrite(path+".regex_rewrite", a.GetRegexRewrite())
-	return r, at("regex_rewrite", err)
+	r.RegexRewrite, err = c.compileRegexRewrite(path+".regex_rewrite", a.GetRegexRewrite())
+	return r, wrapFieldError("regex_rewrite", err)
 }
 
 // maxFileBody bounds a direct response's body that comes from a file, which no control plane has looked at.
-const maxFileBody = 1 << 20
+const maxFileBodyBytes = 1 << 20
 
-func direct(a *routev3.DirectResponseAction) (*Direct, error) {
-	d := &Direct{Status: int(a.GetStatus())}
+func compileDirectResponse(a *routev3.DirectResponseAction) (*DirectResponse, error) {
+	d := &DirectResponse{Status: int(a.GetStatus())}
 	switch b := a.GetBody().GetSpecifier().(type) {
 	case nil:
 	case *corev3.DataSource_InlineString:
@@ -260,15 +260,15 @@ func direct(a *routev3.DirectResponseAction) (*Direct, error) {
 		d.Body = v
 	case *corev3.DataSource_Filename:
 		info, err := os.Stat(b.Filename)
-		if err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBody) {
-			err = fmt.Errorf("%q must be a regular file of at most %d bytes", b.Filename, maxFileBody)
+		if err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBodyBytes) {
+			err = fmt.Errorf("%q must be a regular file of at most %d bytes", b.Filename, maxFileBodyBytes)
 		}
 		if err != nil {
-			return nil, at("body.filename", err)
+			return nil, wrapFieldError("body.filename", err)
 		}
 		data, err := os.ReadFile(b.Filename)
 		if err != nil {
-			return nil, at("body.filename", err)
+			return nil, wrapFieldError("body.filename", err)
 		}
 		d.Body = string(data)
 	}

@@ -16,12 +16,12 @@ import (
 
 // match compiles a RouteMatch. A condition that is not supported is left out, so that the route, which is refused for it, stands
 // before all requests that it could be meant for.
-func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) error {
+func (c *compiler) compileMatch(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
-		IgnoreCase: !xdsvalue.Or(m.GetCaseSensitive(), true),
-		GRPC:       m.GetGrpc() != nil,
-		Presented:  optional(m.GetTlsContext().GetPresented()),
-		Validated:  optional(m.GetTlsContext().GetValidated()),
+		IgnoreCase:    !xdsvalue.Or(m.GetCaseSensitive(), true),
+		GRPC:          m.GetGrpc() != nil,
+		CertPresented: optionalBool(m.GetTlsContext().GetPresented()),
+		CertValidated: optionalBool(m.GetTlsContext().GetValidated()),
 	}
 	switch p := m.GetPathSpecifier().(type) {
 	case *routev3.RouteMatch_Prefix:
@@ -33,93 +33,93 @@ func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) error {
 	case *routev3.RouteMatch_ConnectMatcher_:
 		out.Kind = PathConnect
 	case *routev3.RouteMatch_SafeRegex:
-		re, err := expression(p.SafeRegex.GetRegex())
+		re, err := compileRegexMatcher(p.SafeRegex.GetRegex())
 		if err != nil {
-			return at("safe_regex", err)
+			return wrapFieldError("safe_regex", err)
 		}
 		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
 	default: // refused by the audit: whatever the path is
 		out.Kind = PathAny
 	}
 	if m.GetRuntimeFraction() != nil {
-		out.Fraction = c.fraction(m.GetRuntimeFraction(), path+".runtime_fraction")
+		out.Fraction = c.compileFraction(m.GetRuntimeFraction(), path+".runtime_fraction")
 	}
 	var errs [4]error
-	out.Headers, errs[0] = conditions(c, path, "headers", m.GetHeaders(), headerMatch)
-	out.Query, errs[1] = conditions(c, path, "query_parameters", m.GetQueryParameters(), queryMatch)
-	out.Cookies, errs[2] = conditions(c, path, "cookies", m.GetCookies(), cookieMatch)
-	out.Metadata, errs[3] = conditions(c, path, "dynamic_metadata", m.GetDynamicMetadata(), CompileMetadataMatch)
+	out.Headers, errs[0] = compileConditions(c, path, "headers", m.GetHeaders(), compileHeaderMatch)
+	out.Query, errs[1] = compileConditions(c, path, "query_parameters", m.GetQueryParameters(), compileQueryMatch)
+	out.Cookies, errs[2] = compileConditions(c, path, "cookies", m.GetCookies(), compileCookieMatch)
+	out.Metadata, errs[3] = compileConditions(c, path, "dynamic_metadata", m.GetDynamicMetadata(), CompileMetadataMatch)
 	return errors.Join(errs[:]...)
 }
 
 // conditions compiles the list that a field of a RouteMatch is. One that is not supported is left out.
-func conditions[M, C any](c *compiler, path, field string, list []M, compile func(M) (C, error)) (out []C, fatal error) {
+func compileConditions[M, C any](c *compiler, path, field string, list []M, compile func(M) (C, error)) (out []C, fatal error) {
 	for i, m := range list {
 		if one, err := compile(m); err == nil {
 			out = append(out, one)
 		} else {
-			fatal = errors.Join(fatal, at(index(field, i), c.spare(path+"."+index(field, i), err)))
+			fatal = errors.Join(fatal, wrapFieldError(indexPath(field, i), c.failRouteIfUnsupported(path+"."+indexPath(field, i), err)))
 		}
 	}
 	return out, fatal
 }
 
-func optional(b *wrapperspb.BoolValue) *bool {
+func optionalBool(b *wrapperspb.BoolValue) *bool {
 	if b == nil {
 		return nil
 	}
 	return new(b.GetValue())
 }
 
-func headerMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
-	h = headerNamed(strings.ToLower(m.GetName()))
+func compileHeaderMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
+	h = newHeaderMatch(strings.ToLower(m.GetName()))
 	h.Invert, h.TreatMissingAsEmpty = m.GetInvertMatch(), m.GetTreatMissingHeaderAsEmpty()
 	switch s := m.GetHeaderMatchSpecifier().(type) {
 	case nil: // a name alone asks for presence
-		h.presence = new(true)
+		h.wantPresent = new(true)
 	case *routev3.HeaderMatcher_PresentMatch:
-		h.presence = new(s.PresentMatch)
+		h.wantPresent = new(s.PresentMatch)
 	case *routev3.HeaderMatcher_RangeMatch:
-		h.numbers = s.RangeMatch
+		h.intRange = s.RangeMatch
 	case *routev3.HeaderMatcher_ExactMatch:
-		h.value = exactly(s.ExactMatch)
+		h.value = exactMatcher(s.ExactMatch)
 		if s.ExactMatch == "" { // in this deprecated field, unlike in string_match, "" matches any value
-			h.value = prefixed("")
+			h.value = prefixMatcher("")
 		}
 	case *routev3.HeaderMatcher_PrefixMatch:
-		h.value = prefixed(s.PrefixMatch)
+		h.value = prefixMatcher(s.PrefixMatch)
 	case *routev3.HeaderMatcher_SuffixMatch:
 		h.value.Pattern = authz.Suffix(s.SuffixMatch)
 	case *routev3.HeaderMatcher_ContainsMatch:
 		h.value.Pattern = authz.Contains(s.ContainsMatch)
 	case *routev3.HeaderMatcher_SafeRegexMatch:
-		h.value, err = expression(s.SafeRegexMatch.GetRegex())
-		err = at("safe_regex_match", err)
+		h.value, err = compileRegexMatcher(s.SafeRegexMatch.GetRegex())
+		err = wrapFieldError("safe_regex_match", err)
 	case *routev3.HeaderMatcher_StringMatch:
-		h.value, err = stringMatch(s.StringMatch)
-		err = at("string_match", err)
+		h.value, err = compileStringMatcher(s.StringMatch)
+		err = wrapFieldError("string_match", err)
 	default:
-		err = at("header_match_specifier", errUnsupported)
+		err = wrapFieldError("header_match_specifier", errUnsupported)
 	}
 	return h, err
 }
 
 // stringMatch compiles a StringMatcher. ignore_case has no effect on an expression.
-func stringMatch(m *matcherv3.StringMatcher) (t text, err error) {
+func compileStringMatcher(m *matcherv3.StringMatcher) (t stringMatcher, err error) {
 	switch s := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
-		t = exactly(s.Exact)
+		t = exactMatcher(s.Exact)
 	case *matcherv3.StringMatcher_Prefix:
-		t = prefixed(s.Prefix)
+		t = prefixMatcher(s.Prefix)
 	case *matcherv3.StringMatcher_Suffix:
 		t.Pattern = authz.Suffix(s.Suffix)
 	case *matcherv3.StringMatcher_Contains:
 		t.Pattern = authz.Contains(s.Contains)
 	case *matcherv3.StringMatcher_SafeRegex:
-		t, err = expression(s.SafeRegex.GetRegex())
-		return t, at("safe_regex", err)
+		t, err = compileRegexMatcher(s.SafeRegex.GetRegex())
+		return t, wrapFieldError("safe_regex", err)
 	default:
-		return t, at("custom", errUnsupported)
+		return t, wrapFieldError("custom", errUnsupported)
 	}
 	if m.GetIgnoreCase() {
 		t.Pattern = t.IgnoreCase()
@@ -127,18 +127,18 @@ func stringMatch(m *matcherv3.StringMatcher) (t text, err error) {
 	return t, nil
 }
 
-func queryMatch(m *routev3.QueryParameterMatcher) (q QueryMatch, err error) {
+func compileQueryMatch(m *routev3.QueryParameterMatcher) (q QueryMatch, err error) {
 	q.Name = m.GetName()
 	if s := m.GetStringMatch(); s != nil {
-		q.value = new(text)
-		*q.value, err = stringMatch(s)
+		q.value = new(stringMatcher)
+		*q.value, err = compileStringMatcher(s)
 	}
-	return q, at("string_match", err)
+	return q, wrapFieldError("string_match", err)
 }
 
-func cookieMatch(m *routev3.CookieMatcher) (CookieMatch, error) {
-	t, err := stringMatch(m.GetStringMatch())
-	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), value: t}, at("string_match", err)
+func compileCookieMatch(m *routev3.CookieMatcher) (CookieMatch, error) {
+	t, err := compileStringMatcher(m.GetStringMatch())
+	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), value: t}, wrapFieldError("string_match", err)
 }
 
 // CompileMetadataMatch compiles a MetadataMatcher, of a route or of a filter's configuration.
@@ -148,11 +148,11 @@ func CompileMetadataMatch(m *matcherv3.MetadataMatcher) (*MetadataMatch, error) 
 		mm.Path = append(mm.Path, segment.GetKey())
 	}
 	var err error
-	mm.value, err = valueMatch(m.GetValue())
-	return mm, at("value", err)
+	mm.value, err = compileValueMatcher(m.GetValue())
+	return mm, wrapFieldError("value", err)
 }
 
-func valueMatch(m *matcherv3.ValueMatcher) (valueTest, error) {
+func compileValueMatcher(m *matcherv3.ValueMatcher) (valuePredicate, error) {
 	switch s := m.GetMatchPattern().(type) {
 	case *matcherv3.ValueMatcher_NullMatch_:
 		return func(v *structpb.Value) bool {
@@ -167,11 +167,11 @@ func valueMatch(m *matcherv3.ValueMatcher) (valueTest, error) {
 			return ok && b.BoolValue == s.BoolMatch
 		}, nil
 	case *matcherv3.ValueMatcher_StringMatch:
-		t, err := stringMatch(s.StringMatch)
+		t, err := compileStringMatcher(s.StringMatch)
 		return func(v *structpb.Value) bool {
 			str, ok := v.GetKind().(*structpb.Value_StringValue)
 			return ok && t.match(str.StringValue)
-		}, at("string_match", err)
+		}, wrapFieldError("string_match", err)
 	case *matcherv3.ValueMatcher_DoubleMatch:
 		from, to := s.DoubleMatch.GetRange().GetStart(), s.DoubleMatch.GetRange().GetEnd()
 		exact, isExact := s.DoubleMatch.GetMatchPattern().(*matcherv3.DoubleMatcher_Exact)
@@ -183,15 +183,15 @@ func valueMatch(m *matcherv3.ValueMatcher) (valueTest, error) {
 			return from <= n.NumberValue && n.NumberValue < to
 		}, nil
 	case *matcherv3.ValueMatcher_ListMatch:
-		one, err := valueMatch(s.ListMatch.GetOneOf())
+		one, err := compileValueMatcher(s.ListMatch.GetOneOf())
 		return func(v *structpb.Value) bool {
 			return slices.ContainsFunc(v.GetListValue().GetValues(), one)
-		}, at("list_match.one_of", err)
+		}, wrapFieldError("list_match.one_of", err)
 	case *matcherv3.ValueMatcher_OrMatch:
-		tests, err := all("or_match.value_matchers", s.OrMatch.GetValueMatchers(), valueMatch)
+		tests, err := compileList("or_match.value_matchers", s.OrMatch.GetValueMatchers(), compileValueMatcher)
 		return func(v *structpb.Value) bool {
-			return slices.ContainsFunc(tests, func(t valueTest) bool { return t(v) })
+			return slices.ContainsFunc(tests, func(t valuePredicate) bool { return t(v) })
 		}, err
 	}
-	return nil, at("match_pattern", errUnsupported)
+	return nil, wrapFieldError("match_pattern", errUnsupported)
 }

@@ -16,36 +16,36 @@ import (
 
 const (
 	// defaultBackoff and backoffFactor are Envoy's: 25 ms, and ten times the base at most.
-	defaultBackoff = 25 * time.Millisecond
-	backoffFactor  = 10
+	defaultBackoff   = 25 * time.Millisecond
+	maxBackoffFactor = 10
 )
 
 // retry compiles a RetryPolicy; nil stays nil.
-func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
+func (c *compiler) compileRetry(p *routev3.RetryPolicy, path string) (*RetryPolicy, error) {
 	if p == nil {
 		return nil, nil
 	}
-	r := &Retry{
-		On: ParseRetryOn(p.GetRetryOn()), Max: xdsvalue.Or(p.GetNumRetries(), 1), HostAttempts: 1, // Envoy's defaults
+	r := &RetryPolicy{
+		Conditions: ParseRetryOn(p.GetRetryOn()), MaxRetries: xdsvalue.Or(p.GetNumRetries(), 1), MaxHostPicks: 1, // Envoy's defaults
 		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
 		BackoffBase: defaultBackoff,
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
 		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
-			c.note(path+".retry_on", fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
+			c.addNote(path+".retry_on", fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
 		}
 	}
 	if n := p.GetHostSelectionRetryMaxAttempts(); n > 0 {
-		r.HostAttempts = int(min(n, 1<<16))
+		r.MaxHostPicks = int(min(n, 1<<16))
 	}
 	for _, s := range p.GetRetriableStatusCodes() {
 		r.Statuses = append(r.Statuses, int(s))
 	}
 	for i, h := range p.GetRetryHostPredicate() {
 		if h.GetTypedConfig().MessageIs(&previoushostsv3.PreviousHostsPredicate{}) {
-			r.SkipPrevious = true
+			r.SkipPreviousHosts = true
 		} else {
-			c.note(index(path+".retry_host_predicate", i), fmt.Sprintf("%q is not supported", h.GetName()))
+			c.addNote(indexPath(path+".retry_host_predicate", i), fmt.Sprintf("%q is not supported", h.GetName()))
 		}
 	}
 	if rp := p.GetRetryPriority(); rp != nil {
@@ -54,9 +54,9 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 			if err := rp.GetTypedConfig().UnmarshalTo(&previous); err != nil || previous.GetUpdateFrequency() <= 0 {
 				return nil, errors.New("retry_priority: update_frequency must be greater than 0")
 			}
-			r.PreviousPriorities = int(previous.GetUpdateFrequency())
+			r.PriorityUpdateFrequency = int(previous.GetUpdateFrequency())
 		} else {
-			c.note(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
+			c.addNote(path+".retry_priority", fmt.Sprintf("%q is not supported", rp.GetName()))
 		}
 	}
 	if b := p.GetRetryBackOff(); b != nil {
@@ -68,23 +68,23 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 			}
 		}
 	}
-	r.BackoffMax = cmp.Or(r.BackoffMax, backoffFactor*r.BackoffBase)
+	r.BackoffMax = cmp.Or(r.BackoffMax, maxBackoffFactor*r.BackoffBase)
 	for i, m := range p.GetRetriableHeaders() {
-		h, err := headerMatch(m)
+		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.note(index(path+".retriable_headers", i), err.Error())
+			c.addNote(indexPath(path+".retriable_headers", i), err.Error())
 		case err != nil:
-			return nil, at(index("retriable_headers", i), err)
+			return nil, wrapFieldError(indexPath("retriable_headers", i), err)
 		default:
 			r.RetriableHeaders = append(r.RetriableHeaders, h)
 		}
 	}
-	return r, c.retryByHeaders(r, p, path)
+	return r, c.compileRetryHeaders(r, p, path)
 }
 
 // mirrors compiles the route's mirror policies or, if it has none, the virtual host's or the route configuration's.
-func (c *compiler) mirrors(a *routev3.RouteAction, path string, v *routev3.VirtualHost) ([]Mirror, error) {
+func (c *compiler) compileMirrors(a *routev3.RouteAction, path string, v *routev3.VirtualHost) ([]Mirror, error) {
 	list := a.GetRequestMirrorPolicies()
 	if len(list) == 0 {
 		if list = v.GetRequestMirrorPolicies(); len(list) == 0 {
@@ -93,9 +93,9 @@ func (c *compiler) mirrors(a *routev3.RouteAction, path string, v *routev3.Virtu
 	}
 	var out []Mirror
 	for i, p := range list {
-		here := index("request_mirror_policies", i)
+		fieldPath := indexPath("request_mirror_policies", i)
 		if (p.GetCluster() == "") == (p.GetClusterHeader() == "") {
-			return nil, errors.New(here + ": exactly one of cluster and cluster_header must be set")
+			return nil, errors.New(fieldPath + ": exactly one of cluster and cluster_header must be set")
 		}
 		if p.GetCluster() == "" || len(p.GetRequestHeadersMutations()) > 0 || p.GetHostRewriteLiteral() != "" {
 			// An unchanged copy could expose credentials or reach the wrong host. The
@@ -103,16 +103,16 @@ func (c *compiler) mirrors(a *routev3.RouteAction, path string, v *routev3.Virtu
 			continue
 		}
 		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100}, HostSuffix: !p.GetDisableShadowHostSuffixAppend(),
-			TraceSampled: optional(p.GetTraceSampled())}
+			TraceSampled: optionalBool(p.GetTraceSampled())}
 		if f := p.GetRuntimeFraction(); f != nil {
-			m.Part = *c.fraction(f, path+"."+here+".runtime_fraction")
+			m.Part = *c.compileFraction(f, path+"."+fieldPath+".runtime_fraction")
 		}
 		out = append(out, m)
 	}
 	return out, nil
 }
 
-func (c *compiler) hashPolicies(path string, list []*routev3.RouteAction_HashPolicy) ([]HashPolicy, error) {
+func (c *compiler) compileHashPolicies(path string, list []*routev3.RouteAction_HashPolicy) ([]HashPolicy, error) {
 	var out []HashPolicy
 	for i, p := range list {
 		h := HashPolicy{Terminal: p.GetTerminal()}
@@ -120,8 +120,8 @@ func (c *compiler) hashPolicies(path string, list []*routev3.RouteAction_HashPol
 		case *routev3.RouteAction_HashPolicy_Header_:
 			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
-			if h.HeaderRewrite, err = c.regexRewrite(index(path+".hash_policy", i)+".header.regex_rewrite", s.Header.GetRegexRewrite()); err != nil {
-				return nil, at(index("hash_policy", i)+".header.regex_rewrite", err)
+			if h.HeaderRewrite, err = c.compileRegexRewrite(indexPath(path+".hash_policy", i)+".header.regex_rewrite", s.Header.GetRegexRewrite()); err != nil {
+				return nil, wrapFieldError(indexPath("hash_policy", i)+".header.regex_rewrite", err)
 			}
 		case *routev3.RouteAction_HashPolicy_Cookie_:
 			h.Cookie, h.CookiePath = s.Cookie.GetName(), s.Cookie.GetPath()

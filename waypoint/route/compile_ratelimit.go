@@ -28,16 +28,16 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, at(index("rate_limits", i), errors.New("stage and disable_key are only allowed in a route's rate_limits"))
+			return nil, nil, wrapFieldError(indexPath("rate_limits", i), errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
-	if limits, err = c.rateLimits("", list); err != nil {
+	if limits, err = c.compileRateLimits("", list); err != nil {
 		return nil, nil, err
 	}
 	for i, l := range list {
-		here := index("rate_limits", i)
-		if limits[i].hits, err = c.limitHits(l.GetHitsAddend()); err != nil {
-			return nil, nil, at(here+".hits_addend", err)
+		fieldPath := indexPath("rate_limits", i)
+		if limits[i].hits, err = c.compileHitsAddend(l.GetHitsAddend()); err != nil {
+			return nil, nil, wrapFieldError(fieldPath+".hits_addend", err)
 		}
 	}
 	return limits, c.notes, nil
@@ -46,119 +46,119 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 // CompileHeaders compiles headers that a filter adds. Notes name what is left out.
 func CompileHeaders(field string, add []*corev3.HeaderValueOption, o Options) (ops HeaderOps, notes []string, err error) {
 	c := newCompiler(o)
-	ops, err = c.headerOps("", field, add, nil)
+	ops, err = c.compileHeaderOps("", field, add, nil)
 	return ops, c.notes, err
 }
 
 // rateLimits compiles the rate_limits of the message at path. An error that is errUnsupported is a reason to refuse requests: a limit
 // that is passed over would let them through.
-func (c *compiler) rateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
+func (c *compiler) compileRateLimits(path string, list []*routev3.RateLimit) ([]RateLimit, error) {
 	var out []RateLimit
 	for i, l := range list {
-		here := index("rate_limits", i)
+		fieldPath := indexPath("rate_limits", i)
 		if err := l.Validate(); err != nil {
-			return nil, at(here, err)
+			return nil, wrapFieldError(fieldPath, err)
 		}
-		r, err := c.rateLimit(join(path, here), l)
+		r, err := c.compileRateLimit(joinPath(path, fieldPath), l)
 		if err != nil {
-			return nil, at(here, err)
+			return nil, wrapFieldError(fieldPath, err)
 		}
 		if l.GetHitsAddend() != nil && path != "" {
-			c.note(join(path, here)+".hits_addend", "is ignored outside a filter's rate_limits, as in Envoy")
+			c.addNote(joinPath(path, fieldPath)+".hits_addend", "is ignored outside a filter's rate_limits, as in Envoy")
 		}
 		out = append(out, r)
 	}
 	return out, nil
 }
 
-func (c *compiler) rateLimit(path string, l *routev3.RateLimit) (RateLimit, error) {
+func (c *compiler) compileRateLimit(path string, l *routev3.RateLimit) (RateLimit, error) {
 	r := RateLimit{Stage: l.GetStage().GetValue(), DisableKey: l.GetDisableKey(), OnStreamDone: l.GetApplyOnStreamDone()}
 	switch o := l.GetXRatelimitOption(); o {
 	case routev3.RateLimit_UNSPECIFIED:
 	case routev3.RateLimit_OFF:
-		r.Headers = NoLimitHeaders
+		r.HeaderMode = LimitHeadersOff
 	case routev3.RateLimit_DRAFT_VERSION_03:
-		r.Headers = SendLimitHeaders
+		r.HeaderMode = LimitHeadersOn
 	default:
 		return r, fmt.Errorf("unknown x_ratelimit_option %d", o)
 	}
 	for i, a := range l.GetActions() {
-		here := index("actions", i)
-		action, err := c.limitAction(join(path, here), a)
+		fieldPath := indexPath("actions", i)
+		action, err := c.compileLimitAction(joinPath(path, fieldPath), a)
 		if err != nil {
-			return r, at(here, err)
+			return r, wrapFieldError(fieldPath, err)
 		}
 		r.actions = append(r.actions, action)
 	}
 	var err error
-	r.override, err = limitOverride(l.GetLimit())
-	return r, at("limit", err)
+	r.limitOverride, err = compileLimitOverride(l.GetLimit())
+	return r, wrapFieldError("limit", err)
 }
 
 // limitAction compiles one action.
-func (c *compiler) limitAction(path string, a *routev3.RateLimit_Action) (limitAction, error) {
+func (c *compiler) compileLimitAction(path string, a *routev3.RateLimit_Action) (limitAction, error) {
 	switch a := a.GetActionSpecifier().(type) {
 	case *routev3.RateLimit_Action_SourceCluster_:
-		e := DescriptorEntry{"source_cluster", c.opt.Node}
+		e := DescriptorEntry{"source_cluster", c.opt.NodeCluster}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
 	case *routev3.RateLimit_Action_DestinationCluster_:
-		return destinationCluster, nil
+		return destinationClusterAction, nil
 	case *routev3.RateLimit_Action_RequestHeaders_:
 		name, key, skip := strings.ToLower(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(), a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
-			return described(key, v, ok, skip)
+			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_QueryParameters_:
 		name, key, skip := a.QueryParameters.GetQueryParameterName(), a.QueryParameters.GetDescriptorKey(), a.QueryParameters.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
-			v, _, ok := x.Request.Parameter(name, message.Decoded)
-			return described(key, v, ok, skip)
+			v, _, ok := x.Request.QueryParam(name, message.PercentDecode)
+			return optionalEntry(key, v, ok, skip)
 		}, nil
 	case *routev3.RateLimit_Action_RemoteAddress_:
-		return describeRemote, nil
+		return remoteAddressAction, nil
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
 		m := a.MaskedRemoteAddress
-		return describeMaskedRemote(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)), int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
+		return newMaskedAddressAction(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)), int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
 	case *routev3.RateLimit_Action_GenericKey_:
 		e := DescriptorEntry{cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), a.GenericKey.GetDescriptorValue()}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
 	case *routev3.RateLimit_Action_DynamicMetadata:
 		m := a.DynamicMetadata
-		return metadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), false, false), nil
+		return newMetadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), false, false), nil
 	case *routev3.RateLimit_Action_Metadata:
 		m := a.Metadata
-		ofRoute := m.GetSource() == routev3.RateLimit_Action_MetaData_ROUTE_ENTRY
-		return metadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), ofRoute, m.GetSkipIfAbsent()), nil
+		fromRoute := m.GetSource() == routev3.RateLimit_Action_MetaData_ROUTE_ENTRY
+		return newMetadataAction(m.GetDescriptorKey(), m.GetMetadataKey(), m.GetDefaultValue(), fromRoute, m.GetSkipIfAbsent()), nil
 	case *routev3.RateLimit_Action_HeaderValueMatch_:
 		m := a.HeaderValueMatch
-		headers, err := all("header_value_match.headers", m.GetHeaders(), headerMatch)
-		return matchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(), headers, (*HeaderMatch).Match), err
+		headers, err := compileList("header_value_match.headers", m.GetHeaders(), compileHeaderMatch)
+		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "header_match"), m.GetDescriptorValue(), m.GetExpectMatch(), headers, (*HeaderMatch).Match), err
 	case *routev3.RateLimit_Action_QueryParameterValueMatch_:
 		m := a.QueryParameterValueMatch
-		query, err := all("query_parameter_value_match.query_parameters", m.GetQueryParameters(), queryMatch)
-		return matchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(), query, (*QueryMatch).matchDecoded), err
+		query, err := compileList("query_parameter_value_match.query_parameters", m.GetQueryParameters(), compileQueryMatch)
+		return newMatchAction(cmp.Or(m.GetDescriptorKey(), "query_match"), m.GetDescriptorValue(), m.GetExpectMatch(), query, (*QueryMatch).matchDecoded), err
 	case *routev3.RateLimit_Action_RemoteAddressMatch_:
-		return c.addressMatchAction(path+".remote_address_match", a.RemoteAddressMatch)
+		return c.compileAddressMatchAction(path+".remote_address_match", a.RemoteAddressMatch)
 	}
-	return nil, at("extension", errUnsupported)
+	return nil, wrapFieldError("extension", errUnsupported)
 }
 
-func metadataAction(key string, at *metadatav3.MetadataKey, otherwise string, ofRoute, skip bool) limitAction {
-	find := metadataFinder(at, ofRoute)
+func newMetadataAction(key string, at *metadatav3.MetadataKey, defaultValue string, fromRoute, skip bool) limitAction {
+	find := newMetadataLookup(at, fromRoute)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
-		v := cmp.Or(find(x).GetStringValue(), otherwise)
-		return described(key, v, v != "", skip)
+		v := cmp.Or(find(x).GetStringValue(), defaultValue)
+		return optionalEntry(key, v, v != "", skip)
 	}
 }
 
 // metadataFinder looks a key up in the request's dynamic metadata, or in that of its route.
-func metadataFinder(k *metadatav3.MetadataKey, ofRoute bool) func(x *filter.Exchange) *structpb.Value {
+func newMetadataLookup(k *metadatav3.MetadataKey, fromRoute bool) func(x *filter.Exchange) *structpb.Value {
 	namespace, path := k.GetKey(), make([]string, 0, len(k.GetPath()))
 	for _, segment := range k.GetPath() {
 		path = append(path, segment.GetKey())
 	}
-	if !ofRoute {
+	if !fromRoute {
 		return func(x *filter.Exchange) *structpb.Value { return x.Metadata.Get(namespace, path...) }
 	}
 	return func(x *filter.Exchange) *structpb.Value {
@@ -170,11 +170,11 @@ func metadataFinder(k *metadatav3.MetadataKey, ofRoute bool) func(x *filter.Exch
 }
 
 // matchAction describes the requests for which all conditions hold, or with expect_match: false the others.
-func matchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditions []C, holds func(*C, *message.Head) bool) limitAction {
+func newMatchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditions []C, matches func(*C, *message.Head) bool) limitAction {
 	e, expected := DescriptorEntry{key, value}, xdsvalue.Or(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
-			if !holds(&conditions[i], x.Request) {
+			if !matches(&conditions[i], x.Request) {
 				return e, !expected
 			}
 		}
@@ -182,8 +182,8 @@ func matchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditi
 	}
 }
 
-func (c *compiler) addressMatchAction(path string, m *routev3.RateLimit_Action_RemoteAddressMatch) (limitAction, error) {
-	ranges, err := all("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(), func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
+func (c *compiler) compileAddressMatchAction(path string, m *routev3.RateLimit_Action_RemoteAddressMatch) (limitAction, error) {
+	ranges, err := compileList("remote_address_match.address_matcher.ranges", m.GetAddressMatcher().GetRanges(), func(r *xdscorev3.CidrRange) (netip.Prefix, error) {
 		a, err := netip.ParseAddr(r.GetAddressPrefix())
 		if err != nil {
 			return netip.Prefix{}, err
@@ -193,24 +193,24 @@ func (c *compiler) addressMatchAction(path string, m *routev3.RateLimit_Action_R
 	if err != nil {
 		return nil, err
 	}
-	value, err := c.format(path+".descriptor_value", m.GetDescriptorValue())
+	value, err := c.compileFormat(path+".descriptor_value", m.GetDescriptorValue())
 	if err != nil {
-		return nil, at("remote_address_match.descriptor_value", err)
+		return nil, wrapFieldError("remote_address_match.descriptor_value", err)
 	}
-	key, otherwise, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(), m.GetAddressMatcher().GetInvertMatch()
+	key, defaultValue, invert := cmp.Or(m.GetDescriptorKey(), "remote_address_match"), m.GetDefaultValue(), m.GetAddressMatcher().GetInvertMatch()
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		a := remoteAddress(x)
 		if slices.ContainsFunc(ranges, func(p netip.Prefix) bool { return p.Contains(a) }) == invert {
 			return DescriptorEntry{}, false
 		}
 		v, _ := value.Value(x.Record)
-		v = cmp.Or(v, otherwise)
+		v = cmp.Or(v, defaultValue)
 		return DescriptorEntry{key, v}, v != ""
 	}, nil
 }
 
 // limitOverride compiles limit; nil stays nil.
-func limitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange) *LimitOverride, error) {
+func compileLimitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange) *LimitOverride, error) {
 	switch o := o.GetOverrideSpecifier().(type) {
 	case nil:
 		return nil, nil
@@ -218,7 +218,7 @@ func limitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange) *Limit
 		l := &LimitOverride{Requests: o.RateLimit.GetRequestsPerUnit(), Unit: o.RateLimit.GetUnit()}
 		return func(*filter.Exchange) *LimitOverride { return l }, nil
 	case *routev3.RateLimit_Override_DynamicMetadata_:
-		find := metadataFinder(o.DynamicMetadata.GetMetadataKey(), false)
+		find := newMetadataLookup(o.DynamicMetadata.GetMetadataKey(), false)
 		return func(x *filter.Exchange) *LimitOverride {
 			f := find(x).GetStructValue().GetFields()
 			n, isNumber := f["requests_per_unit"].GetKind().(*structpb.Value_NumberValue)
@@ -233,20 +233,20 @@ func limitOverride(o *routev3.RateLimit_Override) (func(*filter.Exchange) *Limit
 }
 
 // limitHits compiles hits_addend; nil stays nil.
-func (c *compiler) limitHits(h *routev3.RateLimit_HitsAddend) (*limitHits, error) {
+func (c *compiler) compileHitsAddend(h *routev3.RateLimit_HitsAddend) (*hitsAddend, error) {
 	if h == nil {
 		return nil, nil
 	}
 	if (h.GetNumber() != nil) == (h.GetFormat() != "") {
 		return nil, errors.New("either number or format must be set")
 	}
-	out := &limitHits{fixed: h.GetNumber().GetValue(), giveBack: h.GetIsNegativeHits()}
+	out := &hitsAddend{fixed: h.GetNumber().GetValue(), negative: h.GetIsNegativeHits()}
 	if h.GetFormat() != "" {
 		o := c.opt.Format
 		o.Report = nil // a count that is always missing would be no limit
 		var err error
 		if out.format, err = format.Compile(h.GetFormat(), o); err != nil {
-			return nil, at("format", fmt.Errorf("%w (%w)", err, errUnsupported))
+			return nil, wrapFieldError("format", fmt.Errorf("%w (%w)", err, errUnsupported))
 		}
 	}
 	return out, nil

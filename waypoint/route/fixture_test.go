@@ -25,7 +25,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
+var rewriteFixtures = flag.Bool("rewrite", false, "write what came out into testdata instead of comparing")
 
 // TestFixtures runs testdata/*.txt. A file begins with prose ("#"), then blocks: "== config" is a route configuration in YAML,
 // "== notes" or "== error" what Compile says about it, "== request" a request, "== want" what becomes of it.
@@ -47,20 +47,20 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-type block struct {
-	prose, kind string
-	lines       []string
+type fixtureBlock struct {
+	comment, kind string
+	lines         []string
 }
 
-func (b block) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
+func (b fixtureBlock) body() string { return strings.Trim(strings.Join(b.lines, "\n"), "\n") }
 
-func readBlocks(t testing.TB, name string) []block {
+func readBlocks(t testing.TB, name string) []fixtureBlock {
 	f, err := os.Open(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	blocks := []block{{}}
+	blocks := []fixtureBlock{{}}
 	prose := ""
 	for s := bufio.NewScanner(f); s.Scan(); {
 		line := s.Text()
@@ -68,7 +68,7 @@ func readBlocks(t testing.TB, name string) []block {
 		case strings.HasPrefix(line, "#"):
 			prose += line + "\n"
 		case strings.HasPrefix(line, "== "):
-			blocks = append(blocks, block{prose: prose, kind: strings.TrimPrefix(line, "== ")})
+			blocks = append(blocks, fixtureBlock{comment: prose, kind: strings.TrimPrefix(line, "== ")})
 			prose = ""
 		default:
 			last := &blocks[len(blocks)-1]
@@ -82,7 +82,7 @@ func runFixture(t *testing.T, name string) {
 	var cfg *Config
 	var notes []string
 	var fail error
-	var request block
+	var request fixtureBlock
 	var out strings.Builder
 	for _, b := range readBlocks(t, name) {
 		got := b.body()
@@ -102,19 +102,19 @@ func runFixture(t *testing.T, name string) {
 			}
 			request = b
 		case "want":
-			got = play(t, cfg, request)
+			got = simulateRequest(t, cfg, request)
 		default:
 			t.Fatalf("%s: unknown block %q", name, b.kind)
 		}
-		if !*rewrite && got != b.body() {
-			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.prose, request.body(), b.body(), got)
+		if !*rewriteFixtures && got != b.body() {
+			t.Errorf("%s\n%s%s\n-- want\n%s\n-- got\n%s", name, request.comment, request.body(), b.body(), got)
 		}
-		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.prose, b.kind, got)
+		fmt.Fprintf(&out, "%s== %s\n%s\n\n", b.comment, b.kind, got)
 	}
 	if fail != nil {
 		t.Errorf("%s: a configuration failed and the fixture does not expect it: %v", name, fail)
 	}
-	if *rewrite {
+	if *rewriteFixtures {
 		if err := os.WriteFile(name, []byte(strings.TrimSuffix(out.String(), "\n")), 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -135,7 +135,7 @@ func parseYAML(t testing.TB, text string) *routev3.RouteConfiguration {
 
 // testOptions know one filter, cors.
 func testOptions() Options {
-	return Options{PerRoute: func(_, _ string, config *anypb.Any) (any, error) {
+	return Options{CompilePerRoute: func(_, _ string, config *anypb.Any) (any, error) {
 		var cors corsv3.CorsPolicy
 		if !config.MessageIs(&cors) {
 			return nil, nil
@@ -156,7 +156,7 @@ func compileYAML(t testing.TB, text string) (*Config, []string, error) {
 }
 
 // play sends a request through the configuration and describes what happens.
-func play(t testing.TB, cfg *Config, b block) string {
+func simulateRequest(t testing.TB, cfg *Config, b fixtureBlock) string {
 	var req, resp message.Head
 	r := &Request{Head: &req, Random: 1 << 32}
 	metadata := map[string]*structpb.Value{}
@@ -196,7 +196,7 @@ func play(t testing.TB, cfg *Config, b block) string {
 			}
 			r.Random, random = n+1_000_000, n // 0 would mean "draw"; all denominators divide a million
 		case word == "@cert":
-			r.ClientCert = true
+			r.HasClientCert = true
 		case word == "@filter":
 			filterName = rest
 		case word == "@response":
@@ -218,15 +218,15 @@ func play(t testing.TB, cfg *Config, b block) string {
 	rec := &telemetry.Record{RequestHeaders: &req, RouteName: route.Name, ResponseCodeDetails: "via_upstream"}
 	var choice *WeightedCluster
 	switch {
-	case route.Refused != nil:
-		return out[0] + "\nrefused: " + strings.ReplaceAll(route.Refused.Error(), "\n", "\nrefused: ")
+	case route.ConfigErr != nil:
+		return out[0] + "\nrefused: " + strings.ReplaceAll(route.ConfigErr.Error(), "\n", "\nrefused: ")
 	case route.Redirect != nil:
 		out = append(out, fmt.Sprintf("%d %s", route.Redirect.Status, route.Redirect.Location(&req)))
 	case route.Direct != nil:
 		out = append(out, strings.TrimSpace(fmt.Sprintf("%d %q %s", route.Direct.Status, route.Direct.Body, route.Direct.Location(&req))))
 	default:
 		if len(route.Forward.Clusters) > 0 {
-			choice = route.Forward.Choose(random)
+			choice = route.Forward.PickCluster(random)
 			out = append(out, "to "+choice.Name)
 		} else {
 			name, _ := req.Get(route.Forward.ClusterHeader)
@@ -234,7 +234,7 @@ func play(t testing.TB, cfg *Config, b block) string {
 		}
 		route.ApplyRequest(&req, choice, rec)
 		out = append(out, req.Method+" "+req.Scheme+"://"+req.Authority+req.Path)
-		out = append(out, lines(&req)...)
+		out = append(out, formatHeaders(&req)...)
 	}
 	if filterName != "" {
 		out = append(out, fmt.Sprintf("filter %v", route.FilterConfig(filterName, choice)))
@@ -242,7 +242,7 @@ func play(t testing.TB, cfg *Config, b block) string {
 	if head == &resp {
 		route.ApplyResponse(&resp, choice, rec)
 		out = append(out, fmt.Sprintf("response %d", resp.Status))
-		out = append(out, lines(&resp)...)
+		out = append(out, formatHeaders(&resp)...)
 	}
 	return strings.Join(out, "\n")
 }
@@ -255,7 +255,7 @@ func unquote(v string) string {
 	return v
 }
 
-func lines(h *message.Head) (out []string) {
+func formatHeaders(h *message.Head) (out []string) {
 	for _, f := range h.Fields.All() {
 		v := f.Value
 		if strings.TrimSpace(v) != v || strings.ContainsAny(v, "\r\n") || v == "" {
@@ -289,8 +289,8 @@ func TestSamples(t *testing.T) {
 		}
 		for _, v := range cfg.VirtualHosts {
 			for _, r := range v.Routes {
-				if r.Refused != nil || r.Forward == nil {
-					t.Errorf("%s: route %q: %v", rc.GetName(), r.Name, r.Refused)
+				if r.ConfigErr != nil || r.Forward == nil {
+					t.Errorf("%s: route %q: %v", rc.GetName(), r.Name, r.ConfigErr)
 				}
 				names = append(names, r.Name)
 			}

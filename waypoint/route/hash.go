@@ -43,7 +43,7 @@ func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*Ha
 	case p.Header != "":
 		return p.hashHeader(h)
 	case p.Query != "":
-		v, _, ok := h.Parameter(p.Query, message.AsSent)
+		v, _, ok := h.QueryParam(p.Query, message.NoDecode)
 		return xxhash.Sum64String(v), ok
 	case p.SourceIP:
 		if !source.IsValid() {
@@ -61,8 +61,8 @@ func (p *HashPolicy) hash(h *message.Head, source netip.Addr, newCookie func(*Ha
 
 // hashHeader hashes the lines of a field in sorted order, each with the hash of those before it as its seed.
 func (p *HashPolicy) hashHeader(h *message.Head) (uint64, bool) {
-	var memory [4]string
-	values := memory[:0]
+	var buf [4]string
+	values := buf[:0]
 	for i := 0; ; i++ {
 		v, ok := h.Nth(p.Header, i)
 		if !ok {

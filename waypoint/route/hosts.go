@@ -12,18 +12,18 @@ import (
 // hostTable finds a virtual host by authority: exact domain, then the longest suffix wildcard ("*.a"), then the longest prefix
 // wildcard ("a.*"), then "*". A wildcard stands for at least one character.
 type hostTable struct {
-	exact  map[string]*VirtualHost
-	suffix []wildcards // by length, longest first
-	prefix []wildcards
-	any    *VirtualHost
+	exact    map[string]*VirtualHost
+	suffix   []wildcardGroup // by length, longest first
+	prefix   []wildcardGroup
+	catchAll *VirtualHost
 	// ignorePort is ignore_port_in_host_matching: else "a:80" is another host than "a".
 	ignorePort bool
 	// header is vhost_header: it is looked at instead of the authority.
-	header string
+	vhostHeader string
 }
 
 // wildcards are the domains whose fixed part has one length.
-type wildcards struct {
+type wildcardGroup struct {
 	length int
 	hosts  map[string]*VirtualHost
 }
@@ -34,10 +34,10 @@ func (t *hostTable) add(domain string, v *VirtualHost) error {
 	ok := true
 	switch {
 	case d == "*":
-		if t.any != nil {
-			return fmt.Errorf(`domains: duplicate "*"; virtual host %q already uses it`, t.any.Name)
+		if t.catchAll != nil {
+			return fmt.Errorf(`domains: duplicate "*"; virtual host %q already uses it`, t.catchAll.Name)
 		}
-		t.any = v
+		t.catchAll = v
 	case strings.HasPrefix(d, "*"):
 		t.suffix, ok = addWildcard(t.suffix, d[1:], v)
 	case strings.HasSuffix(d, "*"):
@@ -56,11 +56,11 @@ func (t *hostTable) add(domain string, v *VirtualHost) error {
 	return nil
 }
 
-func addWildcard(list []wildcards, fixed string, v *VirtualHost) ([]wildcards, bool) {
-	longestFirst := func(w wildcards, length int) int { return cmp.Compare(length, w.length) }
+func addWildcard(list []wildcardGroup, fixed string, v *VirtualHost) ([]wildcardGroup, bool) {
+	longestFirst := func(w wildcardGroup, length int) int { return cmp.Compare(length, w.length) }
 	i, ok := slices.BinarySearchFunc(list, len(fixed), longestFirst)
 	if !ok {
-		list = slices.Insert(list, i, wildcards{len(fixed), map[string]*VirtualHost{}})
+		list = slices.Insert(list, i, wildcardGroup{len(fixed), map[string]*VirtualHost{}})
 	}
 	if list[i].hosts[fixed] != nil {
 		return list, false
@@ -72,12 +72,12 @@ func addWildcard(list []wildcards, fixed string, v *VirtualHost) ([]wildcards, b
 // find looks a request's virtual host up; nil: no domain matches.
 func (t *hostTable) find(h *message.Head) *VirtualHost {
 	if len(t.exact) == 0 && len(t.suffix) == 0 && len(t.prefix) == 0 {
-		return t.any // all that istiod sends to waypoints
+		return t.catchAll // all that istiod sends to waypoints
 	}
 	name := h.Authority
-	if t.header != "" {
+	if t.vhostHeader != "" {
 		var ok bool
-		if name, ok = h.Get(t.header); !ok {
+		if name, ok = h.Get(t.vhostHeader); !ok {
 			return nil // not even "*": Envoy wants that field
 		}
 	}
@@ -85,10 +85,10 @@ func (t *hostTable) find(h *message.Head) *VirtualHost {
 		name = name[:i]
 	}
 	// A host name has at most 253 characters (RFC 1035), and a port has 5; more than that is put on the heap.
-	var memory [264]byte
-	host := memory[:0]
+	var buf [264]byte
+	host := buf[:0]
 	for i := 0; i < len(name); i++ {
-		host = append(host, lower(name[i]))
+		host = append(host, lowerASCII(name[i]))
 	}
 	if v := t.exact[string(host)]; v != nil {
 		return v
@@ -107,7 +107,7 @@ func (t *hostTable) find(h *message.Head) *VirtualHost {
 			}
 		}
 	}
-	return t.any
+	return t.catchAll
 }
 
 // portStart is the index of the colon before the port, or -1. An IPv6 address has brackets around its own colons.

@@ -45,16 +45,18 @@ type Match struct {
 	// Fraction is runtime_fraction's default value: this part of the requests. nil: all.
 	Fraction *Fraction
 	// Presented and Validated are tls_context's; nil: any.
-	Presented, Validated *bool
+	CertPresented, CertValidated *bool
 
-	regex text
+	regex stringMatcher
 }
 
 // Fraction is a FractionalPercent.
 type Fraction struct{ Numerator, Denominator uint32 }
 
 // Has tells whether a request with this random number is in that part of them.
-func (f Fraction) Has(random uint64) bool { return random%uint64(f.Denominator) < uint64(f.Numerator) }
+func (f Fraction) Includes(random uint64) bool {
+	return random%uint64(f.Denominator) < uint64(f.Numerator)
+}
 
 // matches tells whether the route is the request's. path is the part that routes match, see beforeQuery.
 func (m *Match) matches(r *Request, path string) bool {
@@ -62,7 +64,7 @@ func (m *Match) matches(r *Request, path string) bool {
 	if !m.matchesPath(h, path) {
 		return false
 	}
-	if m.Fraction != nil && !m.Fraction.Has(r.draw()) {
+	if m.Fraction != nil && !m.Fraction.Includes(r.randomValue()) {
 		return false
 	}
 	if m.GRPC && !isGRPC(h) {
@@ -74,7 +76,7 @@ func (m *Match) matches(r *Request, path string) bool {
 		}
 	}
 	for i := range m.Query {
-		if !m.Query[i].match(h, message.AsSent) {
+		if !m.Query[i].match(h, message.NoDecode) {
 			return false
 		}
 	}
@@ -83,7 +85,7 @@ func (m *Match) matches(r *Request, path string) bool {
 			return false
 		}
 	}
-	if m.Presented != nil && *m.Presented != r.ClientCert || m.Validated != nil && *m.Validated != r.ClientCert {
+	if m.CertPresented != nil && *m.CertPresented != r.HasClientCert || m.CertValidated != nil && *m.CertValidated != r.HasClientCert {
 		return false
 	}
 	for i := range m.Metadata {
@@ -127,17 +129,17 @@ func (m *Match) hasPrefix(path string) bool {
 //
 // false: the path does not begin with what was matched, and stays as it is. A filter has changed it and did not have it routed again, or
 // parameters stand between (ignore_path_parameters_in_path_matching): Envoy does not rewrite /a;v=1/b that matched /a/b.
-func (m *Match) matched(path string) (int, bool) {
+func (m *Match) matchedPrefixLen(path string) (int, bool) {
 	switch m.Kind {
 	case PathPrefix, PathExact, PathSeparatedPrefix:
 		return len(m.Path), m.hasPrefix(path)
 	default:
-		return len(beforeQuery(path)), true
+		return len(trimQuery(path)), true
 	}
 }
 
 // beforeQuery is a path without its query and fragment.
-func beforeQuery(path string) string {
+func trimQuery(path string) string {
 	if i := strings.IndexAny(path, "?#"); i >= 0 {
 		return path[:i]
 	}
@@ -157,7 +159,7 @@ type Request struct {
 	Metadata func(namespace string, path ...string) *structpb.Value
 	// ClientCert: the connection that carries the request is TLS and its client has shown a certificate that was verified.
 	// Inside a tunnel it never is, for Envoy neither: there the tunnel is the connection.
-	ClientCert bool
+	HasClientCert bool
 	// Random decides about runtime_fraction, for all routes of a request alike, as in Envoy. 0: it is drawn when first needed.
 	Random uint64
 }
@@ -169,15 +171,15 @@ func (c *Config) Match(r *Request) *Route {
 	if v == nil {
 		return nil
 	}
-	if v.toTLS != nil && v.wantsTLS(r.Head) {
-		return v.toTLS
+	if v.tlsRedirect != nil && v.shouldRedirectToTLS(r.Head) {
+		return v.tlsRedirect
 	}
-	path := beforeQuery(r.Head.Path)
+	path := trimQuery(r.Head.Path)
 	if c.IgnorePathParameters {
 		path = pathnorm.StripParameters(path)
 	}
-	if v.finder != nil {
-		return v.finder.find(r, path)
+	if v.index != nil {
+		return v.index.find(r, path)
 	}
 	for _, candidate := range v.Routes {
 		if candidate.Match.matches(r, path) {
@@ -188,11 +190,11 @@ func (c *Config) Match(r *Request) *Route {
 }
 
 // wantsTLS applies require_tls, which looks at x-forwarded-proto.
-func (v *VirtualHost) wantsTLS(h *message.Head) bool {
+func (v *VirtualHost) shouldRedirectToTLS(h *message.Head) bool {
 	if proto, _ := h.Get("x-forwarded-proto"); proto == "https" {
 		return false
 	}
-	if v.externalOnly {
+	if v.tlsExternalOnly {
 		internal, _ := h.Get("x-envoy-internal")
 		return internal != "true"
 	}
@@ -200,7 +202,7 @@ func (v *VirtualHost) wantsTLS(h *message.Head) bool {
 }
 
 // draw returns the request's random number.
-func (r *Request) draw() uint64 {
+func (r *Request) randomValue() uint64 {
 	for r.Random == 0 {
 		r.Random = rand.Uint64()
 	}
@@ -209,7 +211,7 @@ func (r *Request) draw() uint64 {
 
 // Choose picks a destination by weight; one of weight zero is never picked. random is evenly distributed. There must be
 // Clusters.
-func (f *Forward) Choose(random uint64) *WeightedCluster {
+func (f *Forward) PickCluster(random uint64) *WeightedCluster {
 	if len(f.Clusters) == 1 {
 		return &f.Clusters[0]
 	}
@@ -224,11 +226,11 @@ func (f *Forward) Choose(random uint64) *WeightedCluster {
 }
 
 // Host returns the virtual host in which [Config.Match] looks for a request's route; nil: no domain matches.
-func (c *Config) Host(h *message.Head) *VirtualHost { return c.hosts.find(h) }
+func (c *Config) FindVirtualHost(h *message.Head) *VirtualHost { return c.hosts.find(h) }
 
 // ForPath returns the first route that is for the request's path, whatever else it wants of the request; nil: there is none.
-func (v *VirtualHost) ForPath(h *message.Head) *Route {
-	path := beforeQuery(h.Path)
+func (v *VirtualHost) FindRouteByPath(h *message.Head) *Route {
+	path := trimQuery(h.Path)
 	if v.Config.IgnorePathParameters {
 		path = pathnorm.StripParameters(path)
 	}
@@ -241,7 +243,7 @@ func (v *VirtualHost) ForPath(h *message.Head) *Route {
 }
 
 // PathText says for which paths the route is: "/cart", "/cart*", "/cart/*", or an expression.
-func (m *Match) PathText() string {
+func (m *Match) DescribePath() string {
 	switch m.Kind {
 	case PathAny:
 		return "*"

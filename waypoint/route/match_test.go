@@ -12,7 +12,7 @@ import (
 )
 
 // large has virtual hosts of all kinds, and routes with all conditions that istiod can send.
-func large(t testing.TB) *Config {
+func newLargeConfig(t testing.TB) *Config {
 	var b strings.Builder
 	b.WriteString("name: large\nvirtual_hosts:\n")
 	for i := range 20 {
@@ -34,7 +34,7 @@ func large(t testing.TB) *Config {
 	return cfg
 }
 
-func request(authority, path string, fields ...string) *message.Head {
+func newRequest(authority, path string, fields ...string) *message.Head {
 	h := &message.Head{Method: "GET", Scheme: "http", Authority: authority, Path: path}
 	for i := 0; i+1 < len(fields); i += 2 {
 		h.Fields.Append(fields[i], fields[i+1])
@@ -43,11 +43,11 @@ func request(authority, path string, fields ...string) *message.Head {
 }
 
 func TestMatchDoesNotAllocate(t *testing.T) {
-	cfg := large(t)
+	cfg := newLargeConfig(t)
 	for _, h := range []*message.Head{
-		request("V7.Example", "/"), request("a.v7.example", "/"), request("v7.other", "/"),
-		request("h", "/v1/x?q", "x-a", "aaa"), request("h", "/FOLD?q=1"), request("h", "/", "cookie", "a=b; sid=x"),
-		request("h", "/hello/x", "x-n", "7"), request("h", "/none", "x-n", "many"),
+		newRequest("V7.Example", "/"), newRequest("a.v7.example", "/"), newRequest("v7.other", "/"),
+		newRequest("h", "/v1/x?q", "x-a", "aaa"), newRequest("h", "/FOLD?q=1"), newRequest("h", "/", "cookie", "a=b; sid=x"),
+		newRequest("h", "/hello/x", "x-n", "7"), newRequest("h", "/none", "x-n", "many"),
 	} {
 		if n := testing.AllocsPerRun(100, func() { cfg.Match(&Request{Head: h}) }); n != 0 {
 			t.Errorf("%s%s: %v allocations", h.Authority, h.Path, n)
@@ -57,32 +57,32 @@ func TestMatchDoesNotAllocate(t *testing.T) {
 
 // Constant header values cost nothing either.
 func TestConstantHeadersDoNotAllocate(t *testing.T) {
-	r := one(t, `request_headers_to_add: [{header: {key: x-a, value: v}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}],
+	r := compileOneRoute(t, `request_headers_to_add: [{header: {key: x-a, value: v}, append_action: OVERWRITE_IF_EXISTS_OR_ADD}],
 		response_headers_to_remove: [x-b], route: {cluster: c}`)
-	h, rec := request("h", "/"), &telemetry.Record{}
+	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	r.ApplyRequest(h, nil, rec)
 	if n := testing.AllocsPerRun(100, func() { r.ApplyRequest(h, nil, rec); r.ApplyResponse(h, nil, rec) }); n != 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
 
-func TestRanges(t *testing.T) {
+func TestHeaderRangeMatch(t *testing.T) {
 	for v, n := range map[string]int64{"0": 0, "-10": -10, "+7": 7, " 5 ": 5, "9223372036854775806": 1<<63 - 2, "-9223372036854775808": -1 << 63} {
-		m := HeaderMatch{numbers: &typev3.Int64Range{Start: n, End: n + 1}}
-		if !m.matches(v) {
+		m := HeaderMatch{intRange: &typev3.Int64Range{Start: n, End: n + 1}}
+		if !m.matchesValue(v) {
 			t.Errorf("%q is not %d", v, n)
 		}
 	}
-	m := HeaderMatch{numbers: &typev3.Int64Range{Start: -1 << 63, End: 1<<63 - 1}}
+	m := HeaderMatch{intRange: &typev3.Int64Range{Start: -1 << 63, End: 1<<63 - 1}}
 	for _, v := range []string{"", "-", "+-1", "1.0", "0x1", "9223372036854775808", "-9223372036854775809", "99999999999999999999", "1 2"} {
-		if m.matches(v) {
+		if m.matchesValue(v) {
 			t.Errorf("%q is a number", v)
 		}
 	}
 }
 
 // Who explains a 404 asks which route is for the path, and for which paths the others are.
-func TestRoutesForPaths(t *testing.T) {
+func TestFindRouteByPath(t *testing.T) {
 	cfg, _, err := compileYAML(t, `{ignore_path_parameters_in_path_matching: true, virtual_hosts: [{name: v, domains: [h], routes: [
 		{match: {path: /a, headers: [{name: x-missing}]}, route: {cluster: c}},
 		{match: {path_separated_prefix: /a}, route: {cluster: c}},
@@ -94,12 +94,12 @@ func TestRoutesForPaths(t *testing.T) {
 		t.Fatal(err)
 	}
 	for h, want := range map[*message.Head]string{
-		request("h", "/a;v=1?q"): "/a", request("h", "/a/b"): "/a/*", request("h", "/ab"): "/a*", request("h", "/bb"): "regex /b+",
-		{Method: "CONNECT", Authority: "h"}: "CONNECT", request("refused", "/"): "*", request("h", "/c"): "",
+		newRequest("h", "/a;v=1?q"): "/a", newRequest("h", "/a/b"): "/a/*", newRequest("h", "/ab"): "/a*", newRequest("h", "/bb"): "regex /b+",
+		{Method: "CONNECT", Authority: "h"}: "CONNECT", newRequest("refused", "/"): "*", newRequest("h", "/c"): "",
 	} {
 		got := ""
-		if r := cfg.Host(h).ForPath(h); r != nil {
-			got = r.Match.PathText()
+		if r := cfg.FindVirtualHost(h).FindRouteByPath(h); r != nil {
+			got = r.Match.DescribePath()
 		}
 		if got != want {
 			t.Errorf("%s%s: %q, want %q", h.Authority, h.Path, got, want)
@@ -108,9 +108,9 @@ func TestRoutesForPaths(t *testing.T) {
 }
 
 // A request without a random number gets one, and keeps it for all routes.
-func TestNumberIsDrawnOnce(t *testing.T) {
-	cfg := large(t)
-	r := &Request{Head: request("h", "/")}
+func TestRandomValueIsGeneratedOnce(t *testing.T) {
+	cfg := newLargeConfig(t)
+	r := &Request{Head: newRequest("h", "/")}
 	cfg.Match(r)
 	drawn := r.Random
 	if cfg.Match(r); drawn == 0 || r.Random != drawn {
@@ -119,9 +119,9 @@ func TestNumberIsDrawnOnce(t *testing.T) {
 }
 
 // A response has one status, and a request none.
-func TestStatusIsOneLine(t *testing.T) {
-	m := headerNamed(":status")
-	m.value = exactly("503")
+func TestStatusHeaderMatch(t *testing.T) {
+	m := newHeaderMatch(":status")
+	m.value = exactMatcher("503")
 	for status, want := range map[int]bool{503: true, 502: false, 0: false} {
 		if got := m.Match(&message.Head{Status: status}); got != want {
 			t.Errorf("%d: %t", status, got)
@@ -173,7 +173,7 @@ func FuzzMatch(f *testing.F) {
 			}
 			var choice *WeightedCluster
 			if len(r.Forward.Clusters) > 0 {
-				choice = r.Forward.Choose(uint64(len(path)))
+				choice = r.Forward.PickCluster(uint64(len(path)))
 			}
 			r.ApplyRequest(h, choice, rec)
 			if path != "" && !strings.HasPrefix(h.Path, "/") {
@@ -188,12 +188,12 @@ func FuzzMatch(f *testing.F) {
 }
 
 func BenchmarkMatch(b *testing.B) {
-	cfg := large(b)
+	cfg := newLargeConfig(b)
 	for name, h := range map[string]*message.Head{
-		"exact host": request("v7.example", "/"),
-		"wildcard":   request("a.v7.example", "/"),
-		"last route": request("h", "/hello/x"),
-		"regex":      request("h", "/v1/x", "x-a", "aaa"),
+		"exact host": newRequest("v7.example", "/"),
+		"wildcard":   newRequest("a.v7.example", "/"),
+		"last route": newRequest("h", "/hello/x"),
+		"regex":      newRequest("h", "/v1/x", "x-a", "aaa"),
 	} {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -208,8 +208,8 @@ func BenchmarkMatch(b *testing.B) {
 
 // BenchmarkApplyRequest is what nearly all requests of a waypoint meet: no header operation and no rewrite.
 func BenchmarkApplyRequest(b *testing.B) {
-	r := one(b, `route: {cluster: c}`)
-	h, rec := request("h", "/"), &telemetry.Record{}
+	r := compileOneRoute(b, `route: {cluster: c}`)
+	h, rec := newRequest("h", "/"), &telemetry.Record{}
 	b.ReportAllocs()
 	for b.Loop() {
 		r.ApplyRequest(h, &r.Forward.Clusters[0], rec)

@@ -20,21 +20,21 @@ type RateLimit struct {
 	// OnStreamDone: the request is counted when it is over.
 	OnStreamDone bool
 	// Headers says whether x-ratelimit headers tell of this limit.
-	Headers LimitHeaders
+	HeaderMode LimitHeaderMode
 
-	actions  []limitAction
-	override func(x *filter.Exchange) *LimitOverride // nil: none
-	hits     *limitHits                              // nil: one
+	actions       []limitAction
+	limitOverride func(x *filter.Exchange) *LimitOverride // nil: none
+	hits          *hitsAddend                             // nil: one
 }
 
 // LimitHeaders is x_ratelimit_option.
-type LimitHeaders uint8
+type LimitHeaderMode uint8
 
 // The options.
 const (
-	LimitHeadersAsFilter LimitHeaders = iota
-	NoLimitHeaders
-	SendLimitHeaders
+	LimitHeadersDefault LimitHeaderMode = iota
+	LimitHeadersOff
+	LimitHeadersOn
 )
 
 // Descriptor is what one limit makes of a request: those with equal entries are counted together.
@@ -43,9 +43,9 @@ type Descriptor struct {
 	// Limit is what the configuration wants in place of the limit that the rate limit service knows; nil: nothing.
 	Limit *LimitOverride
 	// Hits is how much the request counts, if HasHits; else it counts once. GiveBack: it takes that much from the count.
-	Hits              uint64
-	HasHits, GiveBack bool
-	Headers           LimitHeaders
+	Hits                  uint64
+	HasHits, NegativeHits bool
+	HeaderMode            LimitHeaderMode
 }
 
 // DescriptorEntry is a key and its value.
@@ -58,31 +58,31 @@ type LimitOverride struct {
 }
 
 // HostLimits says when the rate_limits of the virtual host hold beside those of the route.
-type HostLimits uint8
+type HostLimitMode uint8
 
 // The options.
 const (
-	HostLimitsIfNone HostLimits = iota // when the route has none, Envoy's default
-	HostLimitsToo
-	NoHostLimits
+	HostLimitsFallback HostLimitMode = iota // when the route has none, Envoy's default
+	HostLimitsInclude
+	HostLimitsIgnore
 )
 
 // RateLimits returns the limits that hold for requests of the route: its own, and those of its virtual host. A route that does not forward
 // has none.
-func (r *Route) RateLimits(o HostLimits) (own, host []RateLimit) {
+func (r *Route) RateLimits(o HostLimitMode) (own, host []RateLimit) {
 	if r == nil || r.Forward == nil {
 		return nil, nil
 	}
 	own = r.Forward.RateLimits
-	if r.Forward.IncludeHostLimits || o == HostLimitsToo || o == HostLimitsIfNone && len(own) == 0 {
-		host = r.Host.RateLimits
+	if r.Forward.IncludeHostLimits || o == HostLimitsInclude || o == HostLimitsFallback && len(own) == 0 {
+		host = r.VirtualHost.RateLimits
 	}
 	return own, host
 }
 
 // Describe adds the limit's descriptor of a request to list, unless one of its actions has no value.
-func (l *RateLimit) Describe(list []Descriptor, x *filter.Exchange) []Descriptor {
-	d := Descriptor{Entries: make([]DescriptorEntry, 0, len(l.actions)), Headers: l.Headers}
+func (l *RateLimit) AppendDescriptor(list []Descriptor, x *filter.Exchange) []Descriptor {
+	d := Descriptor{Entries: make([]DescriptorEntry, 0, len(l.actions)), HeaderMode: l.HeaderMode}
 	for _, action := range l.actions {
 		e, ok := action(x)
 		if !ok {
@@ -92,15 +92,15 @@ func (l *RateLimit) Describe(list []Descriptor, x *filter.Exchange) []Descriptor
 			d.Entries = append(d.Entries, e)
 		}
 	}
-	if l.override != nil {
-		d.Limit = l.override(x)
+	if l.limitOverride != nil {
+		d.Limit = l.limitOverride(x)
 	}
 	if l.hits != nil {
-		n, ok := l.hits.of(x)
+		n, ok := l.hits.evaluate(x)
 		if !ok {
 			return list
 		}
-		d.Hits, d.HasHits, d.GiveBack = n, true, l.hits.giveBack
+		d.Hits, d.HasHits, d.NegativeHits = n, true, l.hits.negative
 	}
 	return append(list, d)
 }
@@ -109,16 +109,16 @@ func (l *RateLimit) Describe(list []Descriptor, x *filter.Exchange) []Descriptor
 type limitAction func(x *filter.Exchange) (DescriptorEntry, bool)
 
 // limitHits is hits_addend.
-type limitHits struct {
+type hitsAddend struct {
 	fixed    uint64
 	format   *format.Format // nil: fixed
-	giveBack bool
+	negative bool
 }
 
 // maxHits is the most that one request may count, as in Envoy.
 const maxHits = 1_000_000_000
 
-func (h *limitHits) of(x *filter.Exchange) (uint64, bool) {
+func (h *hitsAddend) evaluate(x *filter.Exchange) (uint64, bool) {
 	if h.format == nil {
 		return h.fixed, true
 	}
@@ -131,7 +131,7 @@ func (h *limitHits) of(x *filter.Exchange) (uint64, bool) {
 }
 
 // destinationCluster is the cluster that the request's route leads to.
-func destinationCluster(x *filter.Exchange) (DescriptorEntry, bool) {
+func destinationClusterAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	r, cluster := x.Route()
 	if r, _ := r.(*Route); r == nil || r.Forward == nil {
 		return DescriptorEntry{}, false
@@ -142,12 +142,12 @@ func destinationCluster(x *filter.Exchange) (DescriptorEntry, bool) {
 // remoteAddress is the client's address, which x-forwarded-for may name.
 func remoteAddress(x *filter.Exchange) netip.Addr { return x.Record.DownstreamRemote.Addr().Unmap() }
 
-func describeRemote(x *filter.Exchange) (DescriptorEntry, bool) {
+func remoteAddressAction(x *filter.Exchange) (DescriptorEntry, bool) {
 	a := remoteAddress(x)
 	return DescriptorEntry{"remote_address", a.String()}, a.IsValid()
 }
 
-func describeMaskedRemote(v4, v6 int) limitAction {
+func newMaskedAddressAction(v4, v6 int) limitAction {
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		a := remoteAddress(x)
 		bits := v6
@@ -160,8 +160,8 @@ func describeMaskedRemote(v4, v6 int) limitAction {
 }
 
 // described is an entry whose value may be missing: then the action is passed over with skip, else there is no descriptor.
-func described(key, value string, there, skip bool) (DescriptorEntry, bool) {
-	if !there {
+func optionalEntry(key, value string, present, skip bool) (DescriptorEntry, bool) {
+	if !present {
 		return DescriptorEntry{}, skip
 	}
 	return DescriptorEntry{key, value}, true

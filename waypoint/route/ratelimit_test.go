@@ -18,7 +18,7 @@ import (
 )
 
 // show is a descriptor in one line.
-func show(list []Descriptor) string {
+func formatDescriptors(list []Descriptor) string {
 	var all []string
 	for _, d := range list {
 		var s []string
@@ -28,7 +28,7 @@ func show(list []Descriptor) string {
 		if d.HasHits {
 			s = append(s, fmt.Sprintf("hits %d", d.Hits))
 		}
-		if d.GiveBack {
+		if d.NegativeHits {
 			s = append(s, "given back")
 		}
 		if d.Limit != nil {
@@ -40,7 +40,7 @@ func show(list []Descriptor) string {
 }
 
 // limited is an exchange whose route leads to cluster c.
-func limited(t *testing.T, r *Route) *filter.Exchange {
+func newRoutedExchange(t *testing.T, r *Route) *filter.Exchange {
 	t.Helper()
 	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3", "x-free: 0", "x-debt: -1", "x-dear: 1000000001", ":authority: shop")
 	x.Metadata.SetString("jwt", "sub", "joe")
@@ -49,8 +49,8 @@ func limited(t *testing.T, r *Route) *filter.Exchange {
 		t.Fatal(err)
 	}
 	x.Metadata.Set("limits", "of", structpb.NewStructValue(limit))
-	life := filtertest.LifeOf(x)
-	life.To, life.Cluster = r, "c"
+	life := filtertest.CallbacksOf(x)
+	life.MatchedRoute, life.Cluster = r, "c"
 	return x
 }
 
@@ -86,8 +86,8 @@ func TestDescriptors(t *testing.T) {
 		`"remote_address_match":{"descriptor_value":"v","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}],"invert_match":true}}`:                               "",
 		`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","default_value":"d","address_matcher":{"ranges":[{"address_prefix":"11.0.0.0","prefix_len":8}],"invert_match":true}}`: "remote_address_match=d",
 	} {
-		l := filtertest.Parse(t, &routev3.RateLimit{}, `{"actions":[{`+action+`},{"generic_key":{"descriptor_key":"after","descriptor_value":"all"}}]}`)
-		limits, notes, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{Node: "waypoint.shop"})
+		l := filtertest.ParseJSON(t, &routev3.RateLimit{}, `{"actions":[{`+action+`},{"generic_key":{"descriptor_key":"after","descriptor_value":"all"}}]}`)
+		limits, notes, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{NodeCluster: "waypoint.shop"})
 		if err != nil || len(notes) > 0 {
 			t.Errorf("%s: %v, notes %q", action, err, notes)
 			continue
@@ -95,8 +95,8 @@ func TestDescriptors(t *testing.T) {
 		if want != "" && want != "after=all" {
 			want += ", after=all"
 		}
-		x := limited(t, one(t, `route: {cluster: c}`))
-		if got := show(limits[0].Describe(nil, x)); got != want {
+		x := newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`))
+		if got := formatDescriptors(limits[0].AppendDescriptor(nil, x)); got != want {
 			t.Errorf("%s:\n got %q\nwant %q", action, got, want)
 		}
 	}
@@ -115,12 +115,12 @@ func TestDescriptorOptions(t *testing.T) {
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`:                            "generic_key=a, limit 42 per HOUR",
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"no"}]}}},"x_ratelimit_option":"OFF"}`: "generic_key=a",
 	} {
-		limits, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.Parse(t, &routev3.RateLimit{}, limit)}, Options{})
+		limits, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)}, Options{})
 		if err != nil {
 			t.Errorf("%s: %v", limit, err)
 			continue
 		}
-		if got := show(limits[0].Describe(nil, limited(t, one(t, `route: {cluster: c}`)))); got != want {
+		if got := formatDescriptors(limits[0].AppendDescriptor(nil, newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`)))); got != want {
 			t.Errorf("%s:\n got %q\nwant %q", limit, got, want)
 		}
 	}
@@ -130,7 +130,7 @@ func TestDescriptorOptions(t *testing.T) {
 		`{` + key + `,"hits_addend":{"format":"%NO_SUCH%"}}`: "NO_SUCH",
 		`{"actions":[{"extension":{"name":"x","typed_config":{"@type":"type.googleapis.com/google.protobuf.Struct","value":{}}}}]}`: "actions[0]: extension: is not supported",
 	} {
-		_, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.Parse(t, &routev3.RateLimit{}, limit)}, Options{})
+		_, _, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, limit)}, Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", limit, err, want)
 		}
@@ -138,9 +138,9 @@ func TestDescriptorOptions(t *testing.T) {
 }
 
 // limitOf compiles one limit of a filter.
-func limitOf(t *testing.T, json string) *RateLimit {
+func compileOneLimit(t *testing.T, json string) *RateLimit {
 	t.Helper()
-	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.Parse(t, &routev3.RateLimit{}, json)}, Options{})
+	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.ParseJSON(t, &routev3.RateLimit{}, json)}, Options{})
 	if err != nil || len(notes) > 0 {
 		t.Fatalf("%s: %v, notes %q", json, err, notes)
 	}
@@ -148,9 +148,9 @@ func limitOf(t *testing.T, json string) *RateLimit {
 }
 
 // routeMetadata has the same text everywhere in the metadata of the route, and nothing else.
-type routeMetadata string
+type fakeRouteMetadata string
 
-func (m routeMetadata) Lookup(source telemetry.MetadataSource, _ string, _ []string) *structpb.Value {
+func (m fakeRouteMetadata) Lookup(source telemetry.MetadataSource, _ string, _ []string) *structpb.Value {
 	if source != telemetry.MetadataRoute {
 		return nil
 	}
@@ -158,12 +158,14 @@ func (m routeMetadata) Lookup(source telemetry.MetadataSource, _ string, _ []str
 }
 
 // What an action makes of requests that lack something, or come from elsewhere.
-func TestDescriptorsOfOtherRequests(t *testing.T) {
+func TestDescriptorEdgeCases(t *testing.T) {
 	const ofRoute = `"metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]},"source":"ROUTE_ENTRY"}`
 	from := func(a string) func(*filter.Exchange) {
 		return func(x *filter.Exchange) { x.Record.DownstreamRemote, _ = netip.ParseAddrPort(a) }
 	}
-	to := func(r any) func(*filter.Exchange) { return func(x *filter.Exchange) { filtertest.LifeOf(x).To = r } }
+	to := func(r any) func(*filter.Exchange) {
+		return func(x *filter.Exchange) { filtertest.CallbacksOf(x).MatchedRoute = r }
+	}
 	same := func(*filter.Exchange) {}
 	for i, c := range []struct {
 		action string
@@ -175,26 +177,26 @@ func TestDescriptorsOfOtherRequests(t *testing.T) {
 		{`"masked_remote_address":{}`, from("[fd00::1]:1"), "masked_remote_address=fd00::1/128"},
 		{`"masked_remote_address":{"v6_prefix_mask_len":16}`, from("[fd00::1]:1"), "masked_remote_address=fd00::/16"},
 		{`"destination_cluster":{}`, to(nil), ""},
-		{`"destination_cluster":{}`, to(&Route{Direct: &Direct{}}), ""},
+		{`"destination_cluster":{}`, to(&Route{Direct: &DirectResponse{}}), ""},
 		{ofRoute, same, "k=gold"},
 		{ofRoute, to(nil), ""},
 		{ofRoute, func(x *filter.Exchange) { x.Record.Metadata = nil }, ""},
 		{`"dynamic_metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]}}`, same, ""},
 		{`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}]}}`, same, ""},
 	} {
-		x := limited(t, one(t, `route: {cluster: c}`))
-		x.Record.Metadata = routeMetadata("gold")
+		x := newRoutedExchange(t, compileOneRoute(t, `route: {cluster: c}`))
+		x.Record.Metadata = fakeRouteMetadata("gold")
 		c.change(x)
-		got := limitOf(t, `{"actions":[{`+c.action+`}]}`).Describe(nil, x)
-		if show(got) != c.want || c.want == "" && got != nil {
+		got := compileOneLimit(t, `{"actions":[{`+c.action+`}]}`).AppendDescriptor(nil, x)
+		if formatDescriptors(got) != c.want || c.want == "" && got != nil {
 			t.Errorf("%d, %s: %+v, want %q", i, c.action, got, c.want)
 		}
 	}
 }
 
 // A limit in a request's metadata counts if it has a unit and a number of 32 bits.
-func TestLimitsInMetadata(t *testing.T) {
-	l := limitOf(t, `{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
+func TestLimitOverrideFromMetadata(t *testing.T) {
+	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
 	for fields, want := range map[string]string{
 		`"unit":"DAY","requests_per_unit":0`:          ", limit 0 per DAY",
 		`"unit":"DAY","requests_per_unit":4294967295`: ", limit 4294967295 per DAY",
@@ -204,39 +206,39 @@ func TestLimitsInMetadata(t *testing.T) {
 		`"unit":"AGE","requests_per_unit":1`:          "",
 	} {
 		x := filtertest.New("GET", "/")
-		x.Metadata.Set("limits", "of", filtertest.Parse(t, &structpb.Value{}, "{"+fields+"}"))
-		if got := show(l.Describe(nil, x)); got != "remote_address=10.0.0.1"+want {
+		x.Metadata.Set("limits", "of", filtertest.ParseJSON(t, &structpb.Value{}, "{"+fields+"}"))
+		if got := formatDescriptors(l.AppendDescriptor(nil, x)); got != "remote_address=10.0.0.1"+want {
 			t.Errorf("%s: %q", fields, got)
 		}
 	}
 }
 
-func TestMostHits(t *testing.T) {
-	l := limitOf(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
-	if got := l.Describe(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 || got[0].Hits != 1e9 {
+func TestMaxHitsIsAccepted(t *testing.T) {
+	l := compileOneLimit(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
+	if got := l.AppendDescriptor(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 || got[0].Hits != 1e9 {
 		t.Errorf("%+v", got)
 	}
 }
 
 // A count that is always missing would be no limit, so it is an error even for who takes notes.
-func TestHitsThatAreNeverKnown(t *testing.T) {
-	l := filtertest.Parse(t, &routev3.RateLimit{}, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
+func TestUnsupportedHitsOperatorIsAnError(t *testing.T) {
+	l := filtertest.ParseJSON(t, &routev3.RateLimit{}, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
 	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
 		t.Errorf("error %v", err)
 	}
 }
 
-func TestStagesAndHeadersOfLimits(t *testing.T) {
-	for option, want := range map[string]LimitHeaders{"UNSPECIFIED": LimitHeadersAsFilter, `"OFF"`: NoLimitHeaders, "DRAFT_VERSION_03": SendLimitHeaders} {
-		l := one(t, `route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+option+`}]}`).Forward.RateLimits[0]
-		if got := l.Describe(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 || got[0].Headers != want {
+func TestRateLimitStageAndHeaderMode(t *testing.T) {
+	for option, want := range map[string]LimitHeaderMode{"UNSPECIFIED": LimitHeadersDefault, `"OFF"`: LimitHeadersOff, "DRAFT_VERSION_03": LimitHeadersOn} {
+		l := compileOneRoute(t, `route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+option+`}]}`).Forward.RateLimits[0]
+		if got := l.AppendDescriptor(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 || got[0].HeaderMode != want {
 			t.Errorf("%s: stage %d, %+v", option, l.Stage, got)
 		}
 	}
 }
 
 // Which limits hold depends on the route, on its virtual host, and on who asks.
-func TestLimitsOfRouteAndHost(t *testing.T) {
+func TestRouteAndVirtualHostRateLimits(t *testing.T) {
 	const text = `{name: rc, virtual_hosts: [{name: v, domains: ["*"], rate_limits: [{actions: [{generic_key: {descriptor_value: host}}]}], routes: [
 		{name: own, match: {path: /own}, route: {cluster: c, rate_limits: [{actions: [{generic_key: {descriptor_value: route}}], stage: 1}]}},
 		{name: both, match: {path: /both}, route: {cluster: c, include_vh_rate_limits: true, rate_limits: [{actions: [{generic_key: {descriptor_value: route}}]}]}},
@@ -251,7 +253,7 @@ func TestLimitsOfRouteAndHost(t *testing.T) {
 	} {
 		r := cfg.VirtualHosts[0].Routes[i]
 		for o := range want {
-			own, host := r.RateLimits(HostLimits(o))
+			own, host := r.RateLimits(HostLimitMode(o))
 			if got := [2]int{len(own), len(host)}; got != want[o] {
 				t.Errorf("route %s, option %d: %v, want %v", r.Name, o, got, want[o])
 			}
@@ -267,7 +269,7 @@ func TestLimitsOfRouteAndHost(t *testing.T) {
 }
 
 // A limit that cannot be honoured refuses the requests that it is for, and no others.
-func TestLimitThatIsNotSupported(t *testing.T) {
+func TestUnsupportedRateLimitFailsClosed(t *testing.T) {
 	const extension = `rate_limits: [{actions: [{extension: {name: x, typed_config: {"@type": type.googleapis.com/google.protobuf.Struct, value: {}}}}]}]`
 	cfg, _, err := compileYAML(t, `{name: rc, virtual_hosts: [
 		{name: v, domains: ["a"], routes: [{match: {path: /a}, route: {cluster: c, `+extension+`}}, {match: {prefix: /}, route: {cluster: c}}]},
@@ -276,32 +278,32 @@ func TestLimitThatIsNotSupported(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i, want := range []bool{true, false} {
-		if r := cfg.VirtualHosts[0].Routes[i]; errors.Is(r.Refused, errUnsupported) != want {
-			t.Errorf("route %d: %v", i, r.Refused)
+		if r := cfg.VirtualHosts[0].Routes[i]; errors.Is(r.ConfigErr, errUnsupported) != want {
+			t.Errorf("route %d: %v", i, r.ConfigErr)
 		}
 	}
-	if r := cfg.VirtualHosts[1].Routes[0]; !errors.Is(r.Refused, errUnsupported) {
-		t.Errorf("a limit of the virtual host: %v", r.Refused)
+	if r := cfg.VirtualHosts[1].Routes[0]; !errors.Is(r.ConfigErr, errUnsupported) {
+		t.Errorf("a limit of the virtual host: %v", r.ConfigErr)
 	}
 }
 
-func TestHeadersOfAnswers(t *testing.T) {
-	r := filtertest.Parse(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"X-A","value":"%REQ(:method)%"}},
+func TestCompileHeadersForLocalReply(t *testing.T) {
+	r := filtertest.ParseJSON(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"X-A","value":"%REQ(:method)%"}},
 		{"header":{"key":"x-b","value":"1"},"append":false},{"header":{"key":"content-length","value":"9"}}]}`)
 	ops, notes, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{Format: format.Options{}})
 	if err != nil || len(notes) != 1 || !strings.Contains(notes[0], "response_headers_to_add[2]") {
 		t.Fatalf("%v, notes %q", err, notes)
 	}
-	if got, want := ops.List(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
+	if got, want := ops.HeaderPairs(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 // An operator without a value leaves no "-" in a header that a filter adds.
-func TestAbsentValueInAnAnswer(t *testing.T) {
-	r := filtertest.Parse(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
+func TestMissingOperatorValueIsOmitted(t *testing.T) {
+	r := filtertest.ParseJSON(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
 	ops, _, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{})
-	if got := ops.List(filtertest.New("GET", "/").Record); err != nil || !reflect.DeepEqual(got, []string{"x-a", "a"}) {
+	if got := ops.HeaderPairs(filtertest.New("GET", "/").Record); err != nil || !reflect.DeepEqual(got, []string{"x-a", "a"}) {
 		t.Errorf("%q, %v", got, err)
 	}
 }

@@ -26,7 +26,7 @@ type ResetHeader struct {
 }
 
 // Allows reports whether retriable_request_headers permits retrying the request.
-func (r *Retry) Allows(request *message.Head) bool {
+func (r *RetryPolicy) AllowsRequest(request *message.Head) bool {
 	return r.RequestHeaders == nil ||
 		slices.ContainsFunc(r.RequestHeaders, func(m HeaderMatch) bool { return m.Match(request) })
 }
@@ -34,7 +34,7 @@ func (r *Retry) Allows(request *message.Head) bool {
 // ResetDelay returns the delay that a response requests before a retry, or 0 if
 // it requests none. As in Envoy, it uses the first header whose value is valid
 // and within MaxResetDelay.
-func (r *Retry) ResetDelay(response *message.Head, now time.Time) time.Duration {
+func (r *RetryPolicy) ResetDelay(response *message.Head, now time.Time) time.Duration {
 	for _, h := range r.ResetHeaders {
 		value, _ := response.Get(h.Name)
 		seconds, err := strconv.ParseInt(value, 10, 64)
@@ -53,18 +53,18 @@ func (r *Retry) ResetDelay(response *message.Head, now time.Time) time.Duration 
 
 // retryByHeaders compiles the parts of a retry policy that read request headers
 // and rate limit headers.
-func (c *compiler) retryByHeaders(r *Retry, p *routev3.RetryPolicy, path string) error {
+func (c *compiler) compileRetryHeaders(r *RetryPolicy, p *routev3.RetryPolicy, path string) error {
 	if len(p.GetRetriableRequestHeaders()) > 0 {
 		// If all matchers are unsupported, the empty list allows no retries.
 		r.RequestHeaders = []HeaderMatch{}
 	}
 	for i, m := range p.GetRetriableRequestHeaders() {
-		h, err := headerMatch(m)
+		h, err := compileHeaderMatch(m)
 		switch {
 		case errors.Is(err, errUnsupported):
-			c.note(index(path+".retriable_request_headers", i), err.Error())
+			c.addNote(indexPath(path+".retriable_request_headers", i), err.Error())
 		case err != nil:
-			return at(index("retriable_request_headers", i), err)
+			return wrapFieldError(indexPath("retriable_request_headers", i), err)
 		default:
 			r.RequestHeaders = append(r.RequestHeaders, h)
 		}

@@ -11,13 +11,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func compileRetry(t *testing.T, json string) *Retry {
+func compileRetryJSON(t *testing.T, json string) *RetryPolicy {
 	t.Helper()
 	var p routev3.RetryPolicy
 	if err := protojson.Unmarshal([]byte(json), &p); err != nil {
 		t.Fatal(err)
 	}
-	r, err := newCompiler(Options{}).retry(&p, "")
+	r, err := newCompiler(Options{}).compileRetry(&p, "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -40,14 +40,14 @@ func TestRetriableRequestHeaders(t *testing.T) {
 	} {
 		request := &message.Head{Method: c.method}
 		request.Fields.Append("idempotency-key", "1")
-		if got := compileRetry(t, `{"retriable_request_headers": [`+c.matchers+`]}`).Allows(request); got != c.want {
+		if got := compileRetryJSON(t, `{"retriable_request_headers": [`+c.matchers+`]}`).AllowsRequest(request); got != c.want {
 			t.Errorf("%s with [%s]: Allows = %v, want %v", c.method, c.matchers, got, c.want)
 		}
 	}
 }
 
 func TestResetDelay(t *testing.T) {
-	r := compileRetry(t, `{"rate_limited_retry_back_off": {"max_interval": "10s", "reset_headers": [
+	r := compileRetryJSON(t, `{"rate_limited_retry_back_off": {"max_interval": "10s", "reset_headers": [
 		{"name": "Retry-After"}, {"name": "x-reset", "format": "UNIX_TIMESTAMP"}]}}`)
 	for _, c := range []struct {
 		retryAfter, reset string

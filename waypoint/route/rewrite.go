@@ -23,12 +23,12 @@ func (r *Route) ApplyRequest(h *message.Head, choice *WeightedCluster, rec *tele
 			h.Authority = choice.HostRewrite
 		}
 	}
-	for _, l := range r.inOrder() {
+	for _, l := range r.mutationOrder() {
 		l.RequestHeaders.Apply(h, rec)
 	}
 	if r.Forward != nil {
-		r.Forward.rewriteHost(h, rec, r.Host.Config.OriginalHeaders)
-		r.Forward.rewritePath(h, rec, r.Host.Config.OriginalHeaders)
+		r.Forward.rewriteHost(h, rec, r.VirtualHost.Config.AddOriginalHeaders)
+		r.Forward.rewritePath(h, rec, r.VirtualHost.Config.AddOriginalHeaders)
 	}
 }
 
@@ -43,15 +43,15 @@ func (r *Route) ApplyResponse(h *message.Head, choice *WeightedCluster, rec *tel
 	if choice != nil {
 		choice.ResponseHeaders.Apply(h, rec)
 	}
-	for _, l := range r.inOrder() {
+	for _, l := range r.mutationOrder() {
 		l.ResponseHeaders.Apply(h, rec)
 	}
 }
 
 // inOrder are the levels in the order in which they change a head: whoever comes last wins.
-func (r *Route) inOrder() [3]*Level {
-	l := r.levels()
-	if r.Host.Config.MostSpecificHeaderMutationsWins {
+func (r *Route) mutationOrder() [3]*Scope {
+	l := r.scopes()
+	if r.VirtualHost.Config.MostSpecificHeaderMutationsWins {
 		l[0], l[2] = l[2], l[0]
 	}
 	return l
@@ -61,14 +61,14 @@ func (f *Forward) rewriteHost(h *message.Head, rec *telemetry.Record, keepOrigin
 	host := f.HostRewrite
 	switch {
 	case host != "":
-	case f.HostHeader != "":
-		host, _ = h.Get(f.HostHeader)
+	case f.HostRewriteHeader != "":
+		host, _ = h.Get(f.HostRewriteHeader)
 	case f.HostPathRegex != nil:
-		host = f.HostPathRegex.replace(beforeQuery(h.Path))
+		host = f.HostPathRegex.replace(trimQuery(h.Path))
 	case f.HostFormat != nil:
 		host, _ = f.HostFormat.Value(rec)
 	}
-	if host == "" || !safeValue(host) {
+	if host == "" || !isSafeHeaderValue(host) {
 		return
 	}
 	if f.AppendXFH && h.Authority != "" {
@@ -95,9 +95,9 @@ func appendForwardedHost(f *header.Fields, host string) {
 func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOriginal bool) {
 	path, ok := "", false
 	if f.PathFormat != nil {
-		path, ok = replaceAll(h.Path, f.PathFormat, rec)
+		path, ok = applyPathFormat(h.Path, f.PathFormat, rec)
 	} else {
-		path, ok = rewritten(h.Path, f.PrefixRewrite, f.match, f.RegexRewrite)
+		path, ok = applyPathRewrite(h.Path, f.PrefixRewrite, f.match, f.RegexRewrite)
 	}
 	if !ok {
 		return
@@ -109,33 +109,33 @@ func (f *Forward) rewritePath(h *message.Head, rec *telemetry.Record, keepOrigin
 }
 
 // rewritten is path after a prefix_rewrite or a regex_rewrite; false: there is none.
-func rewritten(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {
+func applyPathRewrite(path, prefix string, match *Match, re *RegexRewrite) (string, bool) {
 	if path == "" || prefix == "" && re == nil {
 		return "", false
 	}
 	if re != nil {
-		whole := len(beforeQuery(path))
-		return rooted(re.replace(path[:whole]) + path[whole:]), true
+		whole := len(trimQuery(path))
+		return ensureLeadingSlash(re.replace(path[:whole]) + path[whole:]), true
 	}
-	matched, ok := match.matched(path)
+	matched, ok := match.matchedPrefixLen(path)
 	if !ok {
 		return "", false
 	}
-	return rooted(prefix + path[matched:]), true
+	return ensureLeadingSlash(prefix + path[matched:]), true
 }
 
 // replaceAll puts the format's text in the place of the path before the query.
-func replaceAll(path string, f *format.Format, rec *telemetry.Record) (string, bool) {
+func applyPathFormat(path string, f *format.Format, rec *telemetry.Record) (string, bool) {
 	v, _ := f.Value(rec)
-	if path == "" || v == "" || !safeValue(v) || strings.Contains(v, " ") {
+	if path == "" || v == "" || !isSafeHeaderValue(v) || strings.Contains(v, " ") {
 		return "", false
 	}
-	return rooted(v + path[len(beforeQuery(path)):]), true
+	return ensureLeadingSlash(v + path[len(trimQuery(path)):]), true
 }
 
 // rooted gives a path that does not begin with "/" one, since backends read "GET foo" in different ways; Envoy sends it as it
 // is.
-func rooted(path string) string {
+func ensureLeadingSlash(path string) string {
 	if strings.HasPrefix(path, "/") {
 		return path
 	}
@@ -148,31 +148,31 @@ func (r *RegexRewrite) replace(s string) string { return r.Pattern.ReplaceAllStr
 // in the request's Host goes when the action names another, and a default port goes when the scheme changes from the one that
 // it belongs to; the query stays unless strip_query says otherwise or path_redirect brings its own.
 func (r *Redirect) Location(h *message.Head) string {
-	was := cmp.Or(h.Scheme, "http")
-	scheme := cmp.Or(r.Scheme, was)
+	oldScheme := cmp.Or(h.Scheme, "http")
+	scheme := cmp.Or(r.Scheme, oldScheme)
 	if r.HTTPS {
 		scheme = "https"
 	}
-	host := cmp.Or(r.Host, r.requestHost(h.Authority, was, scheme))
+	host := cmp.Or(r.Host, r.locationHost(h.Authority, oldScheme, scheme))
 	if r.Port != 0 {
 		host += ":" + strconv.FormatUint(uint64(r.Port), 10)
 	}
-	return scheme + "://" + host + r.path(h.Path)
+	return scheme + "://" + host + r.locationPath(h.Path)
 }
 
-func (r *Redirect) requestHost(host, was, scheme string) string {
+func (r *Redirect) locationHost(host, oldScheme, scheme string) string {
 	i := portStart(host)
 	if i < 0 {
 		return host
 	}
 	port := host[i:]
-	if r.Port != 0 || was != scheme && (was == "https" && port == ":443" || was == "http" && port == ":80") {
+	if r.Port != 0 || oldScheme != scheme && (oldScheme == "https" && port == ":443" || oldScheme == "http" && port == ":80") {
 		return host[:i]
 	}
 	return host
 }
 
-func (r *Redirect) path(path string) string {
+func (r *Redirect) locationPath(path string) string {
 	ownQuery := false
 	if r.Path != "" {
 		ownQuery = strings.Contains(r.Path, "?")
@@ -181,10 +181,10 @@ func (r *Redirect) path(path string) string {
 		if ok && !ownQuery {
 			path += "?" + query
 		}
-	} else if p, ok := rewritten(path, r.PrefixRewrite, r.match, r.RegexRewrite); ok {
+	} else if p, ok := applyPathRewrite(path, r.PrefixRewrite, r.match, r.RegexRewrite); ok {
 		path = p
 	}
-	path = rooted(path)
+	path = ensureLeadingSlash(path)
 	if r.StripQuery && !ownQuery {
 		path, _, _ = strings.Cut(path, "?")
 	}
@@ -193,7 +193,7 @@ func (r *Redirect) path(path string) string {
 
 // Location is what an answer with 201 or 3xx says unless the route sets another: the URL of the request itself, as in Envoy. "": no other
 // answer has one.
-func (d *Direct) Location(h *message.Head) string {
+func (d *DirectResponse) Location(h *message.Head) string {
 	if h.Path == "" || d.Status != http.StatusCreated && d.Status/100 != 3 {
 		return ""
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // Level is what a route configuration, a virtual host, a route and a weighted cluster can each say of the messages that come by them.
-type Level struct {
+type Scope struct {
 	RequestHeaders  HeaderOps
 	ResponseHeaders HeaderOps
 	// FilterConfigs is typed_per_filter_config, compiled by the filters it names.
@@ -21,7 +21,7 @@ type Level struct {
 
 // Config is a compiled RouteConfiguration. [Compile] makes it.
 type Config struct {
-	Level
+	Scope
 	Name  string
 	hosts hostTable
 	// VirtualHosts in the order of the config, for those who explain it; Match looks into a table.
@@ -30,7 +30,7 @@ type Config struct {
 	MostSpecificHeaderMutationsWins bool
 	// OriginalHeaders: a rewrite leaves x-envoy-original-path and x-envoy-original-host, as in Envoy unless the router has
 	// suppress_envoy_headers.
-	OriginalHeaders bool
+	AddOriginalHeaders bool
 
 	// ChangesResponses: a header is added to responses or taken off, somewhere in it.
 	ChangesResponses bool
@@ -45,33 +45,33 @@ type Config struct {
 
 // VirtualHost is a set of domains and their routes.
 type VirtualHost struct {
-	Level
+	Scope
 	Name       string
 	Routes     []*Route
 	Metadata   *corev3.Metadata
 	RateLimits []RateLimit
 	Config     *Config
 	// AttemptCount and AttemptCountInResponse tell the endpoint and the client, in x-envoy-attempt-count, which attempt it is.
-	AttemptCount, AttemptCountInResponse bool
+	AttemptCountInRequest, AttemptCountInResponse bool
 	// TimeoutRetry tells the endpoint of a further attempt, in x-envoy-is-timeout-retry, whether the one before took too long.
-	TimeoutRetry bool
+	SendTimeoutRetryHeader bool
 
-	finder *finder // of Routes; nil: they are few
+	index *routeIndex // of Routes; nil: they are few
 	// toTLS answers what did not come over TLS (require_tls); nil: everything is served.
-	toTLS *Route
+	tlsRedirect *Route
 	// externalOnly: toTLS is for requests that are not internal.
-	externalOnly bool
+	tlsExternalOnly bool
 }
 
 // Route is a match and what follows from it. One of Forward, Redirect, Direct is set, unless Refused is.
 type Route struct {
-	Level
+	Scope
 	Name  string
 	Match Match
 
 	Forward  *Forward
 	Redirect *Redirect
-	Direct   *Direct
+	Direct   *DirectResponse
 
 	// Operation is decorator.operation: the span's name.
 	Operation string
@@ -79,9 +79,9 @@ type Route struct {
 	PropagateOperation bool
 	Metadata           *corev3.Metadata
 
-	Host *VirtualHost
+	VirtualHost *VirtualHost
 	// Refused: the route holds something that may not be passed over; requests that match it get a 500.
-	Refused error
+	ConfigErr error
 }
 
 // FilterConfig returns the most specific per-route config of a filter instance, by the filter's name in the chain:
@@ -92,7 +92,7 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 			return c
 		}
 	}
-	for _, l := range r.levels() {
+	for _, l := range r.scopes() {
 		if c, ok := l.FilterConfigs[name]; ok {
 			return c
 		}
@@ -102,14 +102,14 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 
 // ConfigsOf returns all per-route configurations that a request has for a filter that merges them: that of the route configuration, of the virtual host,
 // of the route, of the weighted cluster. Like [filter.Life.PerRoute], it routes the request.
-func ConfigsOf(x *filter.Exchange, name string) (all []any) {
+func FilterConfigs(x *filter.Exchange, name string) (all []any) {
 	nearest := x.PerRoute(name)
 	if nearest == nil {
 		return nil
 	}
 	to, _ := x.Route()
-	if r, ok := to.(*Route); ok && r != nil && r.Host != nil {
-		l := r.levels()
+	if r, ok := to.(*Route); ok && r != nil && r.VirtualHost != nil {
+		l := r.scopes()
 		for _, l := range slices.Backward(l[:]) {
 			if c, ok := l.FilterConfigs[name]; ok {
 				all = append(all, c)
@@ -123,7 +123,9 @@ func ConfigsOf(x *filter.Exchange, name string) (all []any) {
 }
 
 // levels are those that hold for requests of the route, the most specific first.
-func (r *Route) levels() [3]*Level { return [...]*Level{&r.Level, &r.Host.Level, &r.Host.Config.Level} }
+func (r *Route) scopes() [3]*Scope {
+	return [...]*Scope{&r.Scope, &r.VirtualHost.Scope, &r.VirtualHost.Config.Scope}
+}
 
 // Forward sends the request to a cluster (envoy.config.route.v3.RouteAction).
 type Forward struct {
@@ -135,7 +137,7 @@ type Forward struct {
 	// NotFoundStatus answers when the cluster does not exist: 503, or 500 for the Gateway API.
 	NotFoundStatus int
 	// Connect: upgrade_configs has CONNECT with connect_config: the payload goes on as TCP.
-	Connect bool
+	TerminatesConnect bool
 	// Upgrades overrides the HCM's list per token (lower-case); see RouteAction.upgrade_configs.
 	Upgrades map[string]bool
 
@@ -144,19 +146,19 @@ type Forward struct {
 	MaxGRPCTimeout time.Duration // with GRPCTimeout set
 	// MaxStreamDuration takes the place of the connection manager's; 0: it does not, negative: there is no limit.
 	MaxStreamDuration time.Duration
-	GRPCTimeout       bool // grpc-timeout is honoured up to MaxGRPCTimeout (0: unbounded)
-	Retry             *Retry
+	UseGRPCTimeout    bool // grpc-timeout is honoured up to MaxGRPCTimeout (0: unbounded)
+	Retry             *RetryPolicy
 
 	// At most one of PrefixRewrite, RegexRewrite and PathFormat is set. The query stays as it is.
-	PrefixRewrite string         // takes the place of the part of the path that the route matched
-	RegexRewrite  *RegexRewrite  // of the path before the query
-	PathFormat    *format.Format // path_rewrite: all of the path before the query; an empty result changes nothing
-	HostRewrite   string         // host_rewrite_literal
-	AutoHost      bool           // auto_host_rewrite: the endpoint's DNS name
-	HostHeader    string         // host_rewrite_header; lower-case
-	HostPathRegex *RegexRewrite  // host_rewrite_path_regex
-	HostFormat    *format.Format // host_rewrite, with operators
-	AppendXFH     bool           // append_x_forwarded_host
+	PrefixRewrite     string         // takes the place of the part of the path that the route matched
+	RegexRewrite      *RegexRewrite  // of the path before the query
+	PathFormat        *format.Format // path_rewrite: all of the path before the query; an empty result changes nothing
+	HostRewrite       string         // host_rewrite_literal
+	AutoHostRewrite   bool           // auto_host_rewrite: the endpoint's DNS name
+	HostRewriteHeader string         // host_rewrite_header; lower-case
+	HostPathRegex     *RegexRewrite  // host_rewrite_path_regex
+	HostFormat        *format.Format // host_rewrite, with operators
+	AppendXFH         bool           // append_x_forwarded_host
 
 	// HashPolicies are hash_policy; see [Forward.Hash].
 	HashPolicies []HashPolicy
@@ -171,7 +173,7 @@ type Forward struct {
 
 // WeightedCluster is one destination.
 type WeightedCluster struct {
-	Level
+	Scope
 	Name        string
 	Weight      uint32
 	HostRewrite string
@@ -194,7 +196,7 @@ type Redirect struct {
 }
 
 // Direct answers without an upstream (DirectResponseAction).
-type Direct struct {
+type DirectResponse struct {
 	Status int
 	Body   string
 }
@@ -206,21 +208,21 @@ type RegexRewrite struct {
 }
 
 // Retry is RetryPolicy.
-type Retry struct {
-	On                RetryOn
+type RetryPolicy struct {
+	Conditions        RetryOn
 	Statuses          []int // retriable_status_codes
-	Max               uint32
+	MaxRetries        uint32
 	PerTryTimeout     time.Duration // 0: none
 	PerTryIdleTimeout time.Duration // 0: none
 	// SkipPrevious: predicate previous_hosts; HostAttempts bounds the picks.
-	SkipPrevious bool
-	HostAttempts int
+	SkipPreviousHosts bool
+	MaxHostPicks      int
 	// PreviousPriorities: after so many attempts, and each time after as many more, the priorities that were tried are left out
 	// (retry_priority previous_priorities, update_frequency); 0: never.
-	PreviousPriorities int
-	BackoffBase        time.Duration // Envoy's default is 25 ms
-	BackoffMax         time.Duration // default 10 × base
-	RetriableHeaders   []HeaderMatch
+	PriorityUpdateFrequency int
+	BackoffBase             time.Duration // Envoy's default is 25 ms
+	BackoffMax              time.Duration // default 10 × base
+	RetriableHeaders        []HeaderMatch
 	// RequestHeaders is retriable_request_headers. If it is not nil, only requests
 	// that match one of its entries are retried. See [Retry.Allows].
 	RequestHeaders []HeaderMatch

@@ -14,7 +14,7 @@ import (
 )
 
 // newDirect compiles a google_grpc. As in Envoy, such a service is reached as by any client of gRPC: by its address, past the mesh, and so without the waypoint's identity.
-func newDirect(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
+func newDirectService(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
 		return nil, errors.New("channel_credentials: not supported; use envoy_grpc with a cluster that has TLS")
@@ -29,7 +29,7 @@ func newDirect(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 }
 
 // parseTarget reads the forms of gRPC's naming document that stand for one host.
-func parseTarget(uri string) (authority string, to cluster.Target, ok bool) {
+func parseTarget(uri string) (authority string, to cluster.DirectTarget, ok bool) {
 	authority = uri
 	for _, scheme := range []string{"dns:///", "dns:", "ipv4:", "ipv6:"} {
 		rest, found := strings.CutPrefix(uri, scheme)
@@ -45,13 +45,13 @@ func parseTarget(uri string) (authority string, to cluster.Target, ok bool) {
 	_, err = netip.ParseAddr(host)
 	isName := host != "" && host != "unix" && strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
 	n, badPort := strconv.ParseUint(port, 10, 16)
-	return authority, cluster.Target{Host: host, Port: uint16(n)}, (err == nil || isName) && badPort == nil && n > 0
+	return authority, cluster.DirectTarget{Host: host, Port: uint16(n)}, (err == nil || isName) && badPort == nil && n > 0
 }
 
 // cluster returns where the service's calls go.
-func (s *Service) cluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
+func (s *Service) resolveCluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
 	if s.Direct != nil {
-		return clusters.Direct(s.Cluster, *s.Direct), nil
+		return clusters.DirectCluster(s.Cluster, *s.Direct), nil
 	}
-	return find(clusters, s.Cluster)
+	return findCluster(clusters, s.Cluster)
 }

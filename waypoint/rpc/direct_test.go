@@ -13,7 +13,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-func direct(t *testing.T, uri, more string) (*Service, error) {
+func compileGoogleGRPC(t *testing.T, uri, more string) (*Service, error) {
 	t.Helper()
 	g := &corev3.GrpcService{}
 	if err := protojson.Unmarshal(fmt.Appendf(nil, `{"google_grpc": {"target_uri": %q %s}}`, uri, more), g); err != nil {
@@ -22,7 +22,7 @@ func direct(t *testing.T, uri, more string) (*Service, error) {
 	return NewService(g)
 }
 
-func TestTargets(t *testing.T) {
+func TestGoogleGRPCTargetURIs(t *testing.T) {
 	for uri, want := range map[string]string{
 		"opa.opa.svc:9191":        "opa.opa.svc:9191 {opa.opa.svc 9191}",
 		"dns:///opa:9191":         "opa:9191 {opa 9191}",
@@ -43,7 +43,7 @@ func TestTargets(t *testing.T) {
 		"ipv4:1.1.1.1:1,2.2.2.2":  "",
 	} {
 		got := ""
-		if s, err := direct(t, uri, ""); err == nil {
+		if s, err := compileGoogleGRPC(t, uri, ""); err == nil {
 			got = fmt.Sprint(s.Authority, " ", *s.Direct)
 		} else if !strings.Contains(err.Error(), "google_grpc.target_uri") {
 			t.Errorf("%q: %v", uri, err)
@@ -55,29 +55,29 @@ func TestTargets(t *testing.T) {
 }
 
 // What was to be protected is never sent without.
-func TestCredentialsAreRefused(t *testing.T) {
+func TestCredentialsAreRejected(t *testing.T) {
 	for _, more := range []string{
 		`"channel_credentials": {"ssl_credentials": {}}`, `"channel_credentials_plugin": [{}]`,
 		`"call_credentials": [{"access_token": "a"}]`, `"call_credentials_plugin": [{}]`, `"credentials_factory_name": "a"`,
 	} {
-		if _, err := direct(t, "opa:1", ","+more); err == nil || !strings.Contains(err.Error(), "credentials: not supported") {
+		if _, err := compileGoogleGRPC(t, "opa:1", ","+more); err == nil || !strings.Contains(err.Error(), "credentials: not supported") {
 			t.Errorf("%s: %v", more, err)
 		}
 	}
 }
 
 // A service that is named by its address needs no cluster, and does not become one that routes or scripts could name.
-func TestDirectCall(t *testing.T) {
-	address := (&service{}).serve(t)
+func TestDirectCallNeedsNoCluster(t *testing.T) {
+	address := (&fakeService{}).serve(t)
 	m := cluster.NewManager(cluster.Options{})
 	defer m.Close()
-	s, err := direct(t, address, "")
+	s, err := compileGoogleGRPC(t, address, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer := &wrapperspb.StringValue{}
-	if err := s.With(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), answer, nil); err != nil || answer.GetValue() != "a" {
-		t.Errorf("%v, %v", answer, err)
+	response := &wrapperspb.StringValue{}
+	if err := s.WithMetadata(nil).Call(t.Context(), m, "/a.B/C", wrapperspb.String("q"), response, nil); err != nil || response.GetValue() != "a" {
+		t.Errorf("%v, %v", response, err)
 	}
 	if m.Get(s.Cluster) != nil {
 		t.Error("it is among the clusters")

@@ -16,7 +16,7 @@ import (
 )
 
 // maxBody bounds the body of an answer over HTTP: what Envoy buffers by default.
-const maxBody = 1 << 20
+const maxHTTPBodySize = 1 << 20
 
 // Errors for a response body that the proxy does not buffer.
 var (
@@ -34,7 +34,7 @@ type BodyLimit struct {
 }
 
 // read reads r to its end.
-func (l BodyLimit) read(r io.Reader) ([]byte, error) {
+func (l BodyLimit) readAll(r io.Reader) ([]byte, error) {
 	var body []byte
 	for {
 		if len(body) == cap(body) {
@@ -76,35 +76,35 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 
 // Do sends a request with all of its body to the cluster, and returns the answer with all of its. It returns when there is an answer or ctx
 // ends; an answer that is cut off, or too long, is an error, beside which its head is returned. It may be called from any goroutine.
-func Do(ctx context.Context, clusters *cluster.Manager, name string, q *message.Head, body []byte) (a *message.Head, answer []byte, err error) {
-	return DoLimited(ctx, clusters, name, q, body, BodyLimit{Bytes: maxBody})
+func Do(ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte) (resp *message.Head, respBody []byte, err error) {
+	return DoLimited(ctx, clusters, name, req, body, BodyLimit{Bytes: maxHTTPBodySize})
 }
 
 // DoLimited is like Do, with the caller's limit on the response body.
 func DoLimited(
-	ctx context.Context, clusters *cluster.Manager, name string, q *message.Head, body []byte, limit BodyLimit,
-) (a *message.Head, answer []byte, err error) {
-	a = &message.Head{}
-	c, err := find(clusters, name)
+	ctx context.Context, clusters *cluster.Manager, name string, req *message.Head, body []byte, limit BodyLimit,
+) (resp *message.Head, respBody []byte, err error) {
+	resp = &message.Head{}
+	c, err := findCluster(clusters, name)
 	if err != nil {
-		return a, nil, err
+		return resp, nil, err
 	}
-	err = twice(ctx, func() error {
-		l, err := connect(ctx, c, message.HTTP11, q)
+	err = retryIfUnprocessed(ctx, func() error {
+		l, err := leaseStream(ctx, c, message.HTTP11, req)
 		if err != nil {
 			return err
 		}
-		answer, err = post(l.lease.Stream, q, body, a, limit)
-		l.end(err)
+		respBody, err = roundTrip(l.lease.Stream, req, body, resp, limit)
+		l.release(err)
 		return err
 	})
-	return a, answer, explain(ctx, name, err)
+	return resp, respBody, wrapCallError(ctx, name, err)
 }
 
 // post sends a request and reads its answer, whose head is a.
-func post(up message.Stream, q *message.Head, body []byte, a *message.Head, limit BodyLimit) ([]byte, error) {
-	q.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
-	err := up.WriteHead(q, len(body) == 0)
+func roundTrip(up message.Stream, req *message.Head, body []byte, resp *message.Head, limit BodyLimit) ([]byte, error) {
+	req.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
+	err := up.WriteHead(req, len(body) == 0)
 	if err == nil && len(body) > 0 {
 		if _, err = up.Write(body); err == nil {
 			err = up.CloseWrite(nil)
@@ -115,11 +115,11 @@ func post(up message.Stream, q *message.Head, body []byte, a *message.Head, limi
 	if err != nil {
 		return nil, err
 	}
-	if end, err := finalHead(up, a); err != nil || end {
+	if end, err := readFinalHeaders(up, resp); err != nil || end {
 		return nil, err
 	}
-	if a.Upgrade != "" {
+	if resp.Upgrade != "" {
 		return nil, errors.New("unexpected protocol upgrade in the response")
 	}
-	return limit.read(up)
+	return limit.readAll(up)
 }

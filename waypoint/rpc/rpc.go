@@ -30,14 +30,14 @@ import (
 )
 
 // maxAnswer bounds an answer: gRPC's usual limit.
-const maxAnswer = 4 << 20
+const maxMessageSize = 4 << 20
 
 // Service is a compiled grpc_service. It is immutable.
 type Service struct {
 	Cluster   string // of one that is Direct: what logs call it
 	Authority string
 	// Direct is set where the service is named by its address (google_grpc).
-	Direct *cluster.Target
+	Direct *cluster.DirectTarget
 	// Metadata is sent with each call: name, value, name, value.
 	Metadata []string
 }
@@ -48,7 +48,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 	s := &Service{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
 	if e == nil {
 		var err error
-		if s, err = newDirect(g.GetGoogleGrpc()); err != nil {
+		if s, err = newDirectService(g.GetGoogleGrpc()); err != nil {
 			return nil, fmt.Errorf("google_grpc.%w", err)
 		}
 	}
@@ -66,7 +66,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 }
 
 // With returns the service with more metadata, name, value, name, value. It takes the place of what has the same name.
-func (s *Service) With(metadata []string) *Service {
+func (s *Service) WithMetadata(metadata []string) *Service {
 	out := &Service{Cluster: s.Cluster, Authority: s.Authority, Direct: s.Direct}
 	for i := 0; i+1 < len(s.Metadata); i += 2 {
 		replaced := false
@@ -93,7 +93,7 @@ func (e *StatusError) Error() string { return fmt.Sprintf("gRPC status %d: %s", 
 // *StatusError, and whatever kept the answer from coming. It may be called from any goroutine. trace adds to the call's head the trace that
 // it is a part of; nil: none.
 func (s *Service) Call(ctx context.Context, clusters *cluster.Manager, method string, in, out proto.Message, trace func(*message.Head)) error {
-	return twice(ctx, func() error {
+	return retryIfUnprocessed(ctx, func() error {
 		call, err := s.Open(ctx, clusters, method, in, trace)
 		if err != nil {
 			return err
@@ -107,41 +107,41 @@ func (s *Service) Call(ctx context.Context, clusters *cluster.Manager, method st
 			}
 		}
 		if err == nil || err == io.EOF {
-			call.ended = errors.New("expected exactly one response message")
-			err = explain(ctx, s.Cluster, call.ended)
+			call.endErr = errors.New("expected exactly one response message")
+			err = wrapCallError(ctx, s.Cluster, call.endErr)
 		}
 		return err
 	})
 }
 
 // twice makes a call, and makes it once more if the endpoint has not looked at it, because it was ending the connection.
-func twice(ctx context.Context, call func() error) error {
+func retryIfUnprocessed(ctx context.Context, call func() error) error {
 	err := call()
-	if Unseen(err) && ctx.Err() == nil {
+	if IsUnprocessed(err) && ctx.Err() == nil {
 		err = call()
 	}
 	return err
 }
 
-func find(clusters *cluster.Manager, name string) (*cluster.Cluster, error) {
+func findCluster(clusters *cluster.Manager, name string) (*cluster.Cluster, error) {
 	c := clusters.Get(name)
 	if c == nil {
 		return nil, fmt.Errorf("cluster %q does not exist", name)
 	}
-	if err := c.Config().Refused; err != nil {
+	if err := c.Config().ConfigErr; err != nil {
 		return nil, fmt.Errorf("cluster %q: %w", name, err)
 	}
 	return c, nil
 }
 
 // Unseen tells of an error whether the service has not looked at the call, since it was ending the connection: it may be made again.
-func Unseen(err error) bool {
+func IsUnprocessed(err error) bool {
 	reset, ok := errors.AsType[*message.ResetError](err)
-	return ok && reset.Refused()
+	return ok && reset.IsRefusedStream()
 }
 
 // explain says which cluster has failed, and of a call that was ended why.
-func explain(ctx context.Context, name string, err error) error {
+func wrapCallError(ctx context.Context, name string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -152,54 +152,54 @@ func explain(ctx context.Context, name string, err error) error {
 }
 
 // line is a stream to an endpoint, until end. When ctx ends it is reset.
-type line struct {
-	ctx   context.Context //nolint:containedctx // it is the call's
-	lease cluster.Lease
-	stop  func() bool
+type leasedStream struct {
+	ctx        context.Context //nolint:containedctx // it is the call's
+	lease      cluster.Lease
+	stopCancel func() bool
 
-	mu    sync.Mutex // held while ctx's end resets the stream
-	ended bool       // the stream may belong to somebody else
+	mu       sync.Mutex // held while ctx's end resets the stream
+	released bool       // the stream may belong to somebody else
 }
 
 // connect chooses an endpoint and has a stream to it.
-func connect(ctx context.Context, c *cluster.Cluster, v message.Version, q *message.Head) (*line, error) {
-	lease, err := c.Lease(ctx, &cluster.PickContext{Name: q.Authority}, v, c.Bind(q, netip.AddrPort{}, netip.AddrPort{}))
+func leaseStream(ctx context.Context, c *cluster.Cluster, v message.Version, req *message.Head) (*leasedStream, error) {
+	lease, err := c.Lease(ctx, &cluster.PickContext{DynamicHost: req.Authority}, v, c.BindRequest(req, netip.AddrPort{}, netip.AddrPort{}))
 	if err != nil {
 		return nil, err
 	}
-	l := &line{ctx: ctx, lease: lease}
-	l.stop = context.AfterFunc(ctx, l.cancel)
+	l := &leasedStream{ctx: ctx, lease: lease}
+	l.stopCancel = context.AfterFunc(ctx, l.cancel)
 	return l, nil
 }
 
-func (l *line) cancel() {
+func (l *leasedStream) cancel() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if !l.ended {
+	if !l.released {
 		l.lease.Stream.Reset(message.Cancel)
 	}
 }
 
 // end gives the stream back, and tells the endpoint's statistics how the call has ended.
-func (l *line) end(err error) {
-	l.stop()
+func (l *leasedStream) release(err error) {
+	l.stopCancel()
 	l.mu.Lock() // cancel may be at work already
-	l.ended = true
+	l.released = true
 	l.mu.Unlock()
 	host := l.lease.Host
-	defer host.End()
+	defer host.EndRequest()
 	defer l.lease.Release()
-	switch _, answered := errors.AsType[*StatusError](err); {
-	case err == nil, answered:
-		host.Heard()
-		host.Report(cluster.Answered)
+	switch _, hasStatus := errors.AsType[*StatusError](err); {
+	case err == nil, hasStatus:
+		host.MarkAlive()
+		host.ReportOutcome(cluster.Succeeded)
 		host.Stats.RequestsSuccess.Add(1)
 	case errors.Is(context.Cause(l.ctx), context.DeadlineExceeded):
-		host.Report(cluster.TimedOut)
+		host.ReportOutcome(cluster.TimedOut)
 		host.Stats.RequestsTimeout.Add(1)
 	case l.ctx.Err() == nil:
-		host.Heard()
-		host.Report(cluster.ConnectFailed)
+		host.MarkAlive()
+		host.ReportOutcome(cluster.ConnectFailed)
 		host.Stats.RequestsError.Add(1)
 	}
 	if err != nil {
@@ -208,23 +208,23 @@ func (l *line) end(err error) {
 }
 
 // prefix is what precedes a message: whether it is compressed, and its length.
-const prefix = 5
+const messagePrefixLen = 5
 
 // frame makes a message of m as it is sent, in the memory of buf if there is enough.
-func frame(buf []byte, m proto.Message) ([]byte, error) {
-	b, err := proto.MarshalOptions{}.MarshalAppend(append(buf[:0], make([]byte, prefix)...), m)
+func encodeMessage(buf []byte, m proto.Message) ([]byte, error) {
+	b, err := proto.MarshalOptions{}.MarshalAppend(append(buf[:0], make([]byte, messagePrefixLen)...), m)
 	if err != nil {
 		return nil, err
 	}
-	if len(b)-prefix > math.MaxInt32 {
+	if len(b)-messagePrefixLen > math.MaxInt32 {
 		return nil, errors.New("message is too large")
 	}
-	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-prefix)) //nolint:gosec // see above
+	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-messagePrefixLen)) //nolint:gosec // see above
 	return b, nil
 }
 
 // begin writes the head of a call, and its first message.
-func (s *Service) begin(up message.Stream, h *message.Head, body []byte) error {
+func (s *Service) sendRequestStart(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
 		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
 	}
@@ -236,11 +236,11 @@ func (s *Service) begin(up message.Stream, h *message.Head, body []byte) error {
 	if err := up.WriteHead(h, false); err != nil {
 		return err
 	}
-	return write(up, body)
+	return writeAndFlush(up, body)
 }
 
 // write sends bytes of a body at once, with a head that waits.
-func write(up message.Stream, b []byte) error {
+func writeAndFlush(up message.Stream, b []byte) error {
 	if len(b) > 0 {
 		if _, err := up.Write(b); err != nil {
 			return err
@@ -250,16 +250,16 @@ func write(up message.Stream, b []byte) error {
 }
 
 // finalHead waits for the head of the answer, past informational ones. end: no body follows.
-func finalHead(up message.Stream, h *message.Head) (end bool, err error) {
+func readFinalHeaders(up message.Stream, h *message.Head) (end bool, err error) {
 	for {
-		if end, err = up.ReadHead(h); err != nil || !h.Informational() {
+		if end, err = up.ReadHead(h); err != nil || !h.IsInformational() {
 			return end, err
 		}
 	}
 }
 
 // status reads grpc-status. io.EOF: the call went well.
-func status(f *header.Fields) error {
+func parseGRPCStatus(f *header.Fields) error {
 	if f == nil || !f.Has(header.GRPCStatus) {
 		return errors.New("response has no grpc-status")
 	}

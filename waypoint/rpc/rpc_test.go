@@ -21,9 +21,9 @@ import (
 )
 
 // service is a gRPC service that answers each call with the same message, save those that it refuses to look at.
-type service struct{ refuse, calls atomic.Int32 }
+type fakeService struct{ refusedStreams, calls atomic.Int32 }
 
-func (s *service) serve(t *testing.T) (address string) {
+func (s *fakeService) serve(t *testing.T) (address string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -36,13 +36,13 @@ func (s *service) serve(t *testing.T) (address string) {
 			if err != nil {
 				return
 			}
-			go s.talk(c)
+			go s.serveConn(c)
 		}
 	}()
 	return l.Addr().String()
 }
 
-func (s *service) talk(c net.Conn) {
+func (s *fakeService) serveConn(c net.Conn) {
 	defer func() { _ = c.Close() }()
 	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
 		return
@@ -68,11 +68,11 @@ func (s *service) talk(c net.Conn) {
 		switch frame := frame.(type) {
 		case *http2.HeadersFrame:
 			s.calls.Add(1)
-			if s.refuse.Add(-1) >= 0 {
+			if s.refusedStreams.Add(-1) >= 0 {
 				err = f.WriteRSTStream(id, http2.ErrCodeRefusedStream)
 			}
 		case *http2.DataFrame:
-			if !frame.StreamEnded() || s.refuse.Load() >= 0 {
+			if !frame.StreamEnded() || s.refusedStreams.Load() >= 0 {
 				continue
 			}
 			err = f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: head(":status", "200", "content-type", "application/grpc")})
@@ -89,44 +89,44 @@ func (s *service) talk(c net.Conn) {
 	}
 }
 
-func clusters(t *testing.T, address string, o cluster.Options, more ...string) *cluster.Manager {
+func newClusterManager(t *testing.T, address string, o cluster.Options, more ...string) *cluster.Manager {
 	t.Helper()
 	var endpoints []*compiled.Endpoint
 	for _, a := range append(more, address) {
-		endpoints = append(endpoints, &compiled.Endpoint{Key: a, Display: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
+		endpoints = append(endpoints, &compiled.Endpoint{Key: a, DisplayName: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
 	}
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
 	const many = 1 << 30
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"service": {
-		Name: "service", Protocol: compiled.UpstreamHTTP2, Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"service": {
+		Name: "service", Protocol: compiled.UpstreamHTTP2, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
 		Endpoints: endpoints,
 	}}})
 	return m
 }
 
-func call(ctx context.Context, m *cluster.Manager) (string, error) {
-	answer := &wrapperspb.StringValue{}
-	err := (&Service{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C", wrapperspb.String("q"), answer, nil)
-	return answer.GetValue(), err
+func callService(ctx context.Context, m *cluster.Manager) (string, error) {
+	response := &wrapperspb.StringValue{}
+	err := (&Service{Cluster: "service", Authority: "service"}).Call(ctx, m, "/a.B/C", wrapperspb.String("q"), response, nil)
+	return response.GetValue(), err
 }
 
 // A service that ends a connection refuses what comes on it meanwhile: such a call is made once more, and no oftener.
-func TestRefusedCalls(t *testing.T) {
-	s := &service{}
-	m := clusters(t, s.serve(t), cluster.Options{})
-	s.refuse.Store(1)
-	if got, err := call(t.Context(), m); got != "a" || err != nil || s.calls.Load() != 2 {
+func TestRefusedStreamIsRetriedOnce(t *testing.T) {
+	s := &fakeService{}
+	m := newClusterManager(t, s.serve(t), cluster.Options{})
+	s.refusedStreams.Store(1)
+	if got, err := callService(t.Context(), m); got != "a" || err != nil || s.calls.Load() != 2 {
 		t.Errorf("%q, %v after %d calls", got, err, s.calls.Load())
 	}
-	s.refuse.Store(1000)
-	if _, err := call(t.Context(), m); err == nil || s.calls.Load() != 4 {
+	s.refusedStreams.Store(1000)
+	if _, err := callService(t.Context(), m); err == nil || s.calls.Load() != 4 {
 		t.Errorf("%v after %d calls", err, s.calls.Load())
 	}
 }
 
 // One of two endpoints of an authorization service has died, or hangs. Calls, which may take 100 ms, all go to the other one soon.
-func TestSilentEndpointOfAService(t *testing.T) {
+func TestUnresponsiveEndpointIsAvoided(t *testing.T) {
 	hangs, err := net.Listen("tcp", "127.0.0.1:0") // and accepts nobody: the kernel does
 	if err != nil {
 		t.Fatal(err)
@@ -135,14 +135,14 @@ func TestSilentEndpointOfAService(t *testing.T) {
 	for name, silent := range map[string]string{"dead": deadAddress, "hangs": hangs.Addr().String()} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := clusters(t, (&service{}).serve(t), cluster.Options{Dialer: &lossy{}}, silent)
+			m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &deadNodeDialer{}}, silent)
 			c := m.Get("service")
 			for end := time.Now().Add(20 * time.Second); !c.Hosts()[0].Avoided(); time.Sleep(5 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("calls still go to it")
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-				_, _ = call(ctx, m)
+				_, _ = callService(ctx, m)
 				cancel()
 			}
 			for range 100 {
@@ -157,9 +157,9 @@ func TestSilentEndpointOfAService(t *testing.T) {
 const deadAddress = "192.0.2.1:80"
 
 // lossy is a network in which a node has died.
-type lossy struct{ net.Dialer }
+type deadNodeDialer struct{ net.Dialer }
 
-func (d *lossy) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (d *deadNodeDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	if address == deadAddress {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -168,13 +168,13 @@ func (d *lossy) DialContext(ctx context.Context, network, address string) (net.C
 }
 
 // slowly is a network on which a connection takes longer than anybody waits for an answer.
-type slowly struct{ net.Dialer }
+type slowDialer struct{ net.Dialer }
 
-const patience = 20 * time.Millisecond
+const callTimeout = 20 * time.Millisecond
 
-func (d *slowly) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (d *slowDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	select {
-	case <-time.After(5 * patience):
+	case <-time.After(5 * callTimeout):
 		return d.Dialer.DialContext(ctx, network, address)
 	case <-ctx.Done():
 		return nil, ctx.Err()
@@ -182,11 +182,11 @@ func (d *slowly) DialContext(ctx context.Context, network, address string) (net.
 }
 
 // Callers with little patience get a connection in the end, though each of them gives up before it is there.
-func TestPatienceShorterThanAHandshake(t *testing.T) {
-	m := clusters(t, (&service{}).serve(t), cluster.Options{Dialer: &slowly{}})
+func TestSlowDialOutlivesCallTimeout(t *testing.T) {
+	m := newClusterManager(t, (&fakeService{}).serve(t), cluster.Options{Dialer: &slowDialer{}})
 	for end := time.Now().Add(time.Minute); ; {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
-		_, err := call(ctx, m)
+		ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
+		_, err := callService(ctx, m)
 		cancel()
 		if err == nil {
 			return
@@ -198,26 +198,26 @@ func TestPatienceShorterThanAHandshake(t *testing.T) {
 }
 
 // watched counts how often a stream is reset.
-type watched struct {
+type resetCountingStream struct {
 	message.Stream
 	resets atomic.Int32
 }
 
-func (w *watched) Reset(code message.ResetCode) {
+func (w *resetCountingStream) Reset(code message.ResetCode) {
 	w.resets.Add(1)
 	w.Stream.Reset(code)
 }
 
 // The time of a call may end while it is given back. Its stream, which may be HTTP/1.1's, belongs to the next call then.
-func TestTimeEndsBehindTheCall(t *testing.T) {
-	m := clusters(t, new(service).serve(t), cluster.Options{})
-	l, err := connect(t.Context(), m.Get("service"), message.HTTP2, &message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
+func TestCancelAfterReleaseDoesNotReset(t *testing.T) {
+	m := newClusterManager(t, new(fakeService).serve(t), cluster.Options{})
+	l, err := leaseStream(t.Context(), m.Get("service"), message.HTTP2, &message.Head{Method: "POST", Path: "/a.B/C", Authority: "service"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &watched{Stream: l.lease.Stream}
+	w := &resetCountingStream{Stream: l.lease.Stream}
 	l.lease.Stream = w
-	l.end(nil)
+	l.release(nil)
 	l.cancel()
 	if n := w.resets.Load(); n != 0 {
 		t.Errorf("it was reset %d times", n)
@@ -225,9 +225,9 @@ func TestTimeEndsBehindTheCall(t *testing.T) {
 }
 
 // Only a name takes the place of metadata, and no value that is spelled as one.
-func TestWith(t *testing.T) {
+func TestWithMetadataReplacesByName(t *testing.T) {
 	s := &Service{Metadata: []string{"tenant", "a", "token", "b"}}
-	if got := s.With([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got, []string{"token", "b", "key", "token", "tenant", "c"}) {
+	if got := s.WithMetadata([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got, []string{"token", "b", "key", "token", "tenant", "c"}) {
 		t.Errorf("%q", got)
 	}
 }

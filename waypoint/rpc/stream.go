@@ -22,23 +22,23 @@ type Stream struct {
 	// Receive. If Limit.Bytes is 0, gRPC's usual limit of 4 MiB applies.
 	Limit BodyLimit
 
-	line    *line
-	cluster string
-	head    *message.Head // of the answer; nil: it has not come
-	out, in []byte
-	ended   error
+	leased           *leasedStream
+	cluster          string
+	responseHeaders  *message.Head // of the answer; nil: it has not come
+	sendBuf, recvBuf []byte
+	endErr           error
 }
 
 // Open calls a method, such as "/package.Service/Method", with a first message, or with nil for none. It returns when that has been sent; the service's head comes with the first
 // message that is received. When ctx ends the call does. trace is that of [Service.Call].
 func (s *Service) Open(ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head)) (*Stream, error) {
-	c, err := s.cluster(clusters)
+	c, err := s.resolveCluster(clusters)
 	if err != nil {
 		return nil, err
 	}
 	var body []byte
 	if first != nil {
-		if body, err = frame(nil, first); err != nil {
+		if body, err = encodeMessage(nil, first); err != nil {
 			return nil, err
 		}
 	}
@@ -46,82 +46,82 @@ func (s *Service) Open(ctx context.Context, clusters *cluster.Manager, method st
 	if trace != nil {
 		trace(h)
 	}
-	l, err := connect(ctx, c, message.HTTP2, h)
+	l, err := leaseStream(ctx, c, message.HTTP2, h)
 	if err != nil {
-		return nil, explain(ctx, s.Cluster, err)
+		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
-	if err := s.begin(l.lease.Stream, h, body); err != nil {
-		l.end(err)
-		return nil, explain(ctx, s.Cluster, err)
+	if err := s.sendRequestStart(l.lease.Stream, h, body); err != nil {
+		l.release(err)
+		return nil, wrapCallError(ctx, s.Cluster, err)
 	}
-	return &Stream{line: l, cluster: s.Cluster}, nil
+	return &Stream{leased: l, cluster: s.Cluster}, nil
 }
 
 // Send sends another message.
 func (s *Stream) Send(m proto.Message) (err error) {
-	if s.out, err = frame(s.out, m); err != nil {
+	if s.sendBuf, err = encodeMessage(s.sendBuf, m); err != nil {
 		return err
 	}
-	err = write(s.line.lease.Stream, s.out)
-	if cap(s.out) > maxKept {
-		s.out = nil
+	err = writeAndFlush(s.leased.lease.Stream, s.sendBuf)
+	if cap(s.sendBuf) > maxRetainedBuffer {
+		s.sendBuf = nil
 	}
-	return explain(s.line.ctx, s.cluster, err)
+	return wrapCallError(s.leased.ctx, s.cluster, err)
 }
 
 // CloseSend tells the service that no more messages come.
-func (s *Stream) CloseSend() error { return s.line.lease.Stream.CloseWrite(nil) }
+func (s *Stream) CloseSend() error { return s.leased.lease.Stream.CloseWrite(nil) }
 
 // maxKept is how long a message may be whose memory serves the next one.
-const maxKept = 64 << 10
+const maxRetainedBuffer = 64 << 10
 
 // Receive waits for the next message. io.EOF: the service has ended the call, and it went well; a *[StatusError]: it did not.
 func (s *Stream) Receive(m proto.Message) error {
 	err := s.receive(m)
 	if err != nil {
-		s.ended = err
+		s.endErr = err
 	}
 	if err == io.EOF {
 		return err
 	}
-	return explain(s.line.ctx, s.cluster, err)
+	return wrapCallError(s.leased.ctx, s.cluster, err)
 }
 
 // Head waits for the head of the answer. Its errors are those of Receive, which waits for it, too.
 func (s *Stream) Head() (*message.Head, error) {
-	if s.head != nil {
-		return s.head, nil
+	if s.responseHeaders != nil {
+		return s.responseHeaders, nil
 	}
 	h := &message.Head{}
-	switch end, err := finalHead(s.line.lease.Stream, h); {
+	switch end, err := readFinalHeaders(s.leased.lease.Stream, h); {
 	case err != nil:
-		s.ended = err
+		s.endErr = err
 	case h.Status != http.StatusOK:
-		s.ended = fmt.Errorf("HTTP status %d", h.Status)
+		s.endErr = fmt.Errorf("HTTP status %d", h.Status)
 	case end:
-		s.ended = status(&h.Fields)
+		s.endErr = parseGRPCStatus(&h.Fields)
 	default:
-		s.head = h
+		s.responseHeaders = h
 	}
-	return s.head, s.ended
+	return s.responseHeaders, s.endErr
 }
 
 // Trailer are the trailers of an answer that has ended; nil: there are none.
-func (s *Stream) Trailer() *header.Fields { return s.line.lease.Stream.Trailer() }
+func (s *Stream) Trailer() *header.Fields { return s.leased.lease.Stream.Trailer() }
 
 func (s *Stream) receive(m proto.Message) error {
-	up := s.line.lease.Stream
+	up := s.leased.lease.Stream
 	if _, err := s.Head(); err != nil {
 		return err
 	}
-	var head [prefix]byte
+	var head [messagePrefixLen]byte
 	if _, err := io.ReadFull(up, head[:]); err == io.EOF {
-		return status(up.Trailer())
+		return parseGRPCStatus(up.Trailer())
 	} else if err != nil {
 		return err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
-	limit := cmp.Or(s.Limit.Bytes, maxAnswer)
+	limit := cmp.Or(s.Limit.Bytes, maxMessageSize)
 	switch {
 	case head[0] != 0:
 		return errors.New("received a compressed message although compression was not negotiated")
@@ -130,12 +130,12 @@ func (s *Stream) receive(m proto.Message) error {
 	case s.Limit.Reserve != nil && !s.Limit.Reserve(int(n)):
 		return ErrNoMemory
 	}
-	if cap(s.in) < int(n) {
-		s.in = make([]byte, n)
+	if cap(s.recvBuf) < int(n) {
+		s.recvBuf = make([]byte, n)
 	}
-	b := s.in[:n]
-	if n > maxKept {
-		s.in = nil
+	b := s.recvBuf[:n]
+	if n > maxRetainedBuffer {
+		s.recvBuf = nil
 	}
 	if _, err := io.ReadFull(up, b); err != nil {
 		return err
@@ -145,12 +145,12 @@ func (s *Stream) receive(m proto.Message) error {
 
 // Close ends the call. The service sees a stream that is given up, unless it has ended the call itself.
 func (s *Stream) Close() {
-	err := s.ended
+	err := s.endErr
 	if err == nil { // both may go on for as long as they like: that this side ends it says nothing bad of the endpoint
-		s.line.lease.Stream.Reset(message.Cancel)
+		s.leased.lease.Stream.Reset(message.Cancel)
 	}
 	if err == io.EOF {
 		err = nil
 	}
-	s.line.end(err)
+	s.leased.release(err)
 }

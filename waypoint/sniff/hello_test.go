@@ -13,199 +13,201 @@ import (
 )
 
 // hello is a ClientHello to be put together, well formed unless a test says otherwise.
-type hello struct {
-	version               uint16
-	session, ciphers, zip []byte
-	extensions            []byte // nil: the message ends before them
-	behind                []byte
-	record                int // bytes in a record; 0: all
-	recordVersion         uint16
+type helloBuilder struct {
+	version                        uint16
+	session, ciphers, compressions []byte
+	extensions                     []byte // nil: the message ends before them
+	trailingBytes                  []byte
+	recordSize                     int // bytes in a record; 0: all
+	recordVersion                  uint16
 }
 
-func plain(extensions ...[]byte) hello {
+func newValidHello(extensions ...[]byte) helloBuilder {
 	all := []byte{0x0a, 0x0a, 0, 0} // GREASE (RFC 8701)
 	for _, e := range extensions {
 		all = append(all, e...)
 	}
-	return hello{version: tls.VersionTLS12, ciphers: []byte{0x13, 1, 0xc0, 0x2f}, zip: []byte{0}, extensions: all, recordVersion: tls.VersionTLS10}
+	return helloBuilder{version: tls.VersionTLS12, ciphers: []byte{0x13, 1, 0xc0, 0x2f}, compressions: []byte{0}, extensions: all, recordVersion: tls.VersionTLS10}
 }
 
-func sized(size int, b []byte) []byte {
+func withLengthPrefix(size int, b []byte) []byte {
 	n := binary.BigEndian.AppendUint32(nil, uint32(len(b))) //nolint:gosec // short
 	return append(n[4-size:], b...)
 }
 
-func extension(number uint16, data []byte) []byte {
-	return append(binary.BigEndian.AppendUint16(nil, number), sized(2, data)...)
+func encodeExtension(number uint16, data []byte) []byte {
+	return append(binary.BigEndian.AppendUint16(nil, number), withLengthPrefix(2, data)...)
 }
 
-func named(names ...string) []byte {
+func sniExtension(names ...string) []byte {
 	var list []byte
 	for _, n := range names {
-		list = append(append(list, 0), sized(2, []byte(n))...)
+		list = append(append(list, 0), withLengthPrefix(2, []byte(n))...)
 	}
-	return extension(serverNameNumber, sized(2, list))
+	return encodeExtension(extensionServerName, withLengthPrefix(2, list))
 }
 
-func (h *hello) message() []byte {
+func (h *helloBuilder) message() []byte {
 	b := binary.BigEndian.AppendUint16(nil, h.version)
 	b = append(b, make([]byte, 32)...)
-	b = append(append(append(b, sized(1, h.session)...), sized(2, h.ciphers)...), sized(1, h.zip)...)
+	b = append(append(append(b, withLengthPrefix(1, h.session)...), withLengthPrefix(2, h.ciphers)...), withLengthPrefix(1, h.compressions)...)
 	if h.extensions != nil {
-		b = append(b, sized(2, h.extensions)...)
+		b = append(b, withLengthPrefix(2, h.extensions)...)
 	}
-	return append([]byte{clientHello}, sized(3, append(b, h.behind...))...)
+	return append([]byte{typeClientHello}, withLengthPrefix(3, append(b, h.trailingBytes...))...)
 }
 
-func (h hello) bytes() []byte { return records(h.message(), h.record, h.recordVersion) }
+func (h helloBuilder) bytes() []byte {
+	return encodeRecords(h.message(), h.recordSize, h.recordVersion)
+}
 
-func records(message []byte, size int, version uint16) (out []byte) {
+func encodeRecords(message []byte, size int, version uint16) (out []byte) {
 	if size == 0 {
-		size = maxRecord
+		size = maxRecordSize
 	}
 	for len(message) > 0 {
 		n := min(size, len(message))
-		out = append(append(append(out, handshakeRecord), byte(version>>8), byte(version)), sized(2, message[:n])...)
+		out = append(append(append(out, recordTypeHandshake), byte(version>>8), byte(version)), withLengthPrefix(2, message[:n])...)
 		message = message[n:]
 	}
 	return out
 }
 
-func look(in []byte, piece int) (Hello, []byte, error) {
-	o := Open(&client{r: bytes.NewReader(in), piece: piece}, 0)
+func inspectHello(in []byte, readSize int) (Hello, []byte, error) {
+	o := NewInspector(&chunkedConn{r: bytes.NewReader(in), readSize: readSize}, 0)
 	h, err := o.Hello()
 	return h, o.Bytes(), err
 }
 
 // What Envoy 1.40's tls_inspector makes of a hello was seen with the same bytes: where it finds a name, so do we, and the same. Where it takes a
 // hello that it does not understand for no TLS, or closes the connection, ours is Unreadable.
-func TestHello(t *testing.T) {
-	edit := func(f func(*hello), extensions ...[]byte) []byte {
-		h := plain(extensions...)
+func TestHelloMatchesEnvoy(t *testing.T) {
+	edit := func(f func(*helloBuilder), extensions ...[]byte) []byte {
+		h := newValidHello(extensions...)
 		f(&h)
 		return h.bytes()
 	}
-	as := func(f func(*hello)) []byte { return edit(f, named("app.example")) }
-	padding := func(n int) []byte { return extension(21, make([]byte, n)) }
-	app := plain(named("app.example"))
-	warning, empty := []byte{21, 3, 1, 0, 2, 1, 0}, []byte{handshakeRecord, 3, 1, 0, 0}
+	as := func(f func(*helloBuilder)) []byte { return edit(f, sniExtension("app.example")) }
+	padding := func(n int) []byte { return encodeExtension(21, make([]byte, n)) }
+	app := newValidHello(sniExtension("app.example"))
+	warning, empty := []byte{21, 3, 1, 0, 2, 1, 0}, []byte{recordTypeHandshake, 3, 1, 0, 0}
 	for _, c := range []struct {
 		title string
 		in    []byte
 		want  Hello
 	}{
 		{"a name", app.bytes(), Hello{TLS, "app.example"}},
-		{"capitals", plain(named("APP.Example")).bytes(), Hello{TLS, "app.example"}},
-		{"a dot at the end", plain(named("app.example.")).bytes(), Hello{TLS, "app.example."}},
-		{"an address", plain(named("10.0.0.1")).bytes(), Hello{TLS, "10.0.0.1"}},
-		{"no name", plain().bytes(), Hello{TLS, ""}},
-		{"no extensions", as(func(h *hello) { h.extensions = nil }), Hello{TLS, ""}},
-		{"a record for each byte", as(func(h *hello) { h.record = 1 }), Hello{TLS, "app.example"}},
+		{"capitals", newValidHello(sniExtension("APP.Example")).bytes(), Hello{TLS, "app.example"}},
+		{"a dot at the end", newValidHello(sniExtension("app.example.")).bytes(), Hello{TLS, "app.example."}},
+		{"an address", newValidHello(sniExtension("10.0.0.1")).bytes(), Hello{TLS, "10.0.0.1"}},
+		{"no name", newValidHello().bytes(), Hello{TLS, ""}},
+		{"no extensions", as(func(h *helloBuilder) { h.extensions = nil }), Hello{TLS, ""}},
+		{"a record for each byte", as(func(h *helloBuilder) { h.recordSize = 1 }), Hello{TLS, "app.example"}},
 		{"an empty record", append(empty, app.bytes()...), Hello{TLS, "app.example"}},
-		{"records of another version", as(func(h *hello) { h.recordVersion = 0x0300 }), Hello{TLS, "app.example"}},
+		{"records of another version", as(func(h *helloBuilder) { h.recordVersion = 0x0300 }), Hello{TLS, "app.example"}},
 		{"early data behind it", append(app.bytes(), 23, 3, 3, 0, 1, 0), Hello{TLS, "app.example"}},
-		{"Encrypted Client Hello: the outer name", plain(named("outer.example"), extension(0xfe0d, make([]byte, 200))).bytes(), Hello{TLS, "outer.example"}},
-		{"a post-quantum key share", plain(extension(51, make([]byte, 1260)), named("app.example"), padding(400)).bytes(), Hello{TLS, "app.example"}},
-		{"16 KiB", plain(named("app.example"), padding(maxHello-len(plain(named("app.example"), padding(0)).bytes()))).bytes(), Hello{TLS, "app.example"}},
-		{"a byte more", plain(named("app.example"), padding(maxHello+1-len(plain(named("app.example"), padding(0)).bytes()))).bytes(), Hello{Kind: Unreadable}},
-		{"17 KiB in small records", edit(func(h *hello) { h.record = 100 }, named("app.example"), padding(17000)), Hello{Kind: Unreadable}},
-		{"15 KiB, with headers longer than 16", edit(func(h *hello) { h.record = 10 }, named("app.example"), padding(14000)), Hello{Kind: Unreadable}},
-		{"two names", plain(named("app.example", "b.example")).bytes(), Hello{Kind: Unreadable}},
-		{"an extension with a name twice", plain(named("app.example"), named("b.example")).bytes(), Hello{Kind: Unreadable}},
-		{"another extension twice", plain(named("app.example"), extension(999, nil), extension(999, nil)).bytes(), Hello{Kind: Unreadable}},
-		{"an empty name", plain(named("")).bytes(), Hello{Kind: Unreadable}},
-		{"an empty list", plain(named()).bytes(), Hello{Kind: Unreadable}},
-		{"no list", plain(extension(0, nil)).bytes(), Hello{Kind: Unreadable}},
-		{"a name that is no host's", plain(extension(0, append([]byte{0, 4, 1}, sized(2, []byte("a"))...))).bytes(), Hello{Kind: Unreadable}},
-		{"a NUL", plain(named("app.example\x00.b")).bytes(), Hello{Kind: Unreadable}},
-		{"255 bytes", plain(named(strings.Repeat("a", 255))).bytes(), Hello{TLS, strings.Repeat("a", 255)}},
-		{"256 bytes", plain(named(strings.Repeat("a", 256))).bytes(), Hello{Kind: Unreadable}},
-		{"SSL 3.0", as(func(h *hello) { h.version = 0x0300 }), Hello{Kind: Unreadable}},
-		{"TLS 1.4", as(func(h *hello) { h.version = 0x0305 }), Hello{Kind: Unreadable}},
-		{"no ciphers", as(func(h *hello) { h.ciphers = nil }), Hello{Kind: Unreadable}},
-		{"half a cipher", as(func(h *hello) { h.ciphers = []byte{1, 2, 3} }), Hello{Kind: Unreadable}},
-		{"no compressions", as(func(h *hello) { h.zip = nil }), Hello{Kind: Unreadable}},
-		{"a long session id", as(func(h *hello) { h.session = make([]byte, 33) }), Hello{Kind: Unreadable}},
-		{"bytes behind the extensions", as(func(h *hello) { h.behind = []byte{0} }), Hello{Kind: Unreadable}},
-		{"extensions that are cut off", as(func(h *hello) { h.extensions = h.extensions[:9] }), Hello{Kind: Unreadable}},
-		{"another message in its record", records(append(app.message(), 0, 0, 0, 0), 0, 0x0301), Hello{Kind: Unreadable}},
-		{"another message before it", records(append([]byte{0, 0, 0, 0}, app.message()...), 0, 0x0301), Hello{Kind: Unreadable}},
+		{"Encrypted Client Hello: the outer name", newValidHello(sniExtension("outer.example"), encodeExtension(0xfe0d, make([]byte, 200))).bytes(), Hello{TLS, "outer.example"}},
+		{"a post-quantum key share", newValidHello(encodeExtension(51, make([]byte, 1260)), sniExtension("app.example"), padding(400)).bytes(), Hello{TLS, "app.example"}},
+		{"16 KiB", newValidHello(sniExtension("app.example"), padding(maxHelloSize-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(), Hello{TLS, "app.example"}},
+		{"a byte more", newValidHello(sniExtension("app.example"), padding(maxHelloSize+1-len(newValidHello(sniExtension("app.example"), padding(0)).bytes()))).bytes(), Hello{Kind: Unreadable}},
+		{"17 KiB in small records", edit(func(h *helloBuilder) { h.recordSize = 100 }, sniExtension("app.example"), padding(17000)), Hello{Kind: Unreadable}},
+		{"15 KiB, with headers longer than 16", edit(func(h *helloBuilder) { h.recordSize = 10 }, sniExtension("app.example"), padding(14000)), Hello{Kind: Unreadable}},
+		{"two names", newValidHello(sniExtension("app.example", "b.example")).bytes(), Hello{Kind: Unreadable}},
+		{"an extension with a name twice", newValidHello(sniExtension("app.example"), sniExtension("b.example")).bytes(), Hello{Kind: Unreadable}},
+		{"another extension twice", newValidHello(sniExtension("app.example"), encodeExtension(999, nil), encodeExtension(999, nil)).bytes(), Hello{Kind: Unreadable}},
+		{"an empty name", newValidHello(sniExtension("")).bytes(), Hello{Kind: Unreadable}},
+		{"an empty list", newValidHello(sniExtension()).bytes(), Hello{Kind: Unreadable}},
+		{"no list", newValidHello(encodeExtension(0, nil)).bytes(), Hello{Kind: Unreadable}},
+		{"a name that is no host's", newValidHello(encodeExtension(0, append([]byte{0, 4, 1}, withLengthPrefix(2, []byte("a"))...))).bytes(), Hello{Kind: Unreadable}},
+		{"a NUL", newValidHello(sniExtension("app.example\x00.b")).bytes(), Hello{Kind: Unreadable}},
+		{"255 bytes", newValidHello(sniExtension(strings.Repeat("a", 255))).bytes(), Hello{TLS, strings.Repeat("a", 255)}},
+		{"256 bytes", newValidHello(sniExtension(strings.Repeat("a", 256))).bytes(), Hello{Kind: Unreadable}},
+		{"SSL 3.0", as(func(h *helloBuilder) { h.version = 0x0300 }), Hello{Kind: Unreadable}},
+		{"TLS 1.4", as(func(h *helloBuilder) { h.version = 0x0305 }), Hello{Kind: Unreadable}},
+		{"no ciphers", as(func(h *helloBuilder) { h.ciphers = nil }), Hello{Kind: Unreadable}},
+		{"half a cipher", as(func(h *helloBuilder) { h.ciphers = []byte{1, 2, 3} }), Hello{Kind: Unreadable}},
+		{"no compressions", as(func(h *helloBuilder) { h.compressions = nil }), Hello{Kind: Unreadable}},
+		{"a long session id", as(func(h *helloBuilder) { h.session = make([]byte, 33) }), Hello{Kind: Unreadable}},
+		{"bytes behind the extensions", as(func(h *helloBuilder) { h.trailingBytes = []byte{0} }), Hello{Kind: Unreadable}},
+		{"extensions that are cut off", as(func(h *helloBuilder) { h.extensions = h.extensions[:9] }), Hello{Kind: Unreadable}},
+		{"another message in its record", encodeRecords(append(app.message(), 0, 0, 0, 0), 0, 0x0301), Hello{Kind: Unreadable}},
+		{"another message before it", encodeRecords(append([]byte{0, 0, 0, 0}, app.message()...), 0, 0x0301), Hello{Kind: Unreadable}},
 		{"a warning before it, which servers skip", append(warning, app.bytes()...), Hello{Kind: Unreadable}},
-		{"a record of version 4, which Go's server takes", as(func(h *hello) { h.recordVersion = 0x0401 }), Hello{Kind: Unreadable}},
+		{"a record of version 4, which Go's server takes", as(func(h *helloBuilder) { h.recordVersion = 0x0401 }), Hello{Kind: Unreadable}},
 		{"half a hello", app.bytes()[:70], Hello{Kind: Unreadable}},
-		{"one byte", []byte{handshakeRecord}, Hello{Kind: Unreadable}},
+		{"one byte", []byte{recordTypeHandshake}, Hello{Kind: Unreadable}},
 		{"HTTP", []byte("GET / HTTP/1.1\r\n\r\n"), Hello{}},
 		{"SSL 2.0, which has no names", []byte{0x80, 46, 1, 3, 1}, Hello{}},
 		{"PROXY before it", append([]byte("PROXY TCP4 192.0.2.1 192.0.2.2 1 2\r\n"), app.bytes()...), Hello{}},
 	} {
-		for _, piece := range []int{1, 7, 1000, 1 << 20} {
-			got, read, err := look(c.in, piece)
+		for _, readSize := range []int{1, 7, 1000, 1 << 20} {
+			got, read, err := inspectHello(c.in, readSize)
 			if got != c.want || err != nil || !bytes.HasPrefix(c.in, read) {
-				t.Errorf("%s, %d bytes at once: %+v, want %+v; %v", c.title, piece, got, c.want, err)
+				t.Errorf("%s, %d bytes at once: %+v, want %+v; %v", c.title, readSize, got, c.want, err)
 			}
 		}
 	}
-	if _, _, err := look(nil, 1); !errors.Is(err, io.EOF) {
+	if _, _, err := inspectHello(nil, 1); !errors.Is(err, io.EOF) {
 		t.Errorf("a client that says nothing: %v", err)
 	}
 }
 
 // recorded is a connection of which a TLS client's first bytes are wanted.
-type recorded struct {
+type recordingConn struct {
 	net.Conn
-	said bytes.Buffer
+	written bytes.Buffer
 }
 
-func (r *recorded) Write(p []byte) (int, error)      { return r.said.Write(p) }
-func (r *recorded) Read([]byte) (int, error)         { return 0, io.EOF }
-func (r *recorded) SetWriteDeadline(time.Time) error { return nil }
-func (r *recorded) Close() error                     { return nil }
+func (r *recordingConn) Write(p []byte) (int, error)      { return r.written.Write(p) }
+func (r *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
+func (r *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (r *recordingConn) Close() error                     { return nil }
 
 // goHello is what Go's own client says, with a post-quantum key share.
-func goHello(name string) []byte {
-	r := &recorded{}
+func goClientHello(name string) []byte {
+	r := &recordingConn{}
 	_ = tls.Client(r, &tls.Config{ServerName: name, NextProtos: []string{"h2", "http/1.1"}, MinVersion: tls.VersionTLS12}).Handshake() // ends for want of an answer
-	return r.said.Bytes()
+	return r.written.Bytes()
 }
 
-func TestHelloOfGo(t *testing.T) {
-	if got, _, err := look(goHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) || err != nil {
+func TestHelloParsesGoClient(t *testing.T) {
+	if got, _, err := inspectHello(goClientHello("Shop.Example"), 100); got != (Hello{TLS, "shop.example"}) || err != nil {
 		t.Errorf("%+v %v", got, err)
 	}
 }
 
 // saying is a connection with a TLS server that hears these bytes.
-type saying struct {
-	recorded
+type replayConn struct {
+	recordingConn
 	r io.Reader
 }
 
-func (s *saying) Read(p []byte) (int, error) { return s.r.Read(p) }
+func (s *replayConn) Read(p []byte) (int, error) { return s.r.Read(p) }
 
 // FuzzHello: a server that understands a hello, here Go's, never sees another name than policy does; and the pieces in which the bytes come
 // make no difference.
 func FuzzHello(f *testing.F) {
-	f.Add(goHello("app.example"))
-	f.Add(plain(named("app.example")).bytes())
-	f.Add(plain(named("a.example", "b.example")).bytes())
-	f.Add(append([]byte{21, 3, 1, 0, 2, 1, 0}, plain(named("app.example")).bytes()...))
+	f.Add(goClientHello("app.example"))
+	f.Add(newValidHello(sniExtension("app.example")).bytes())
+	f.Add(newValidHello(sniExtension("a.example", "b.example")).bytes())
+	f.Add(append([]byte{21, 3, 1, 0, 2, 1, 0}, newValidHello(sniExtension("app.example")).bytes()...))
 	f.Add([]byte("GET / HTTP/1.1\r\n"))
 	f.Fuzz(func(t *testing.T, in []byte) {
-		whole, read, err := look(in, len(in)+1)
+		whole, read, err := inspectHello(in, len(in)+1)
 		if !bytes.HasPrefix(in, read) || (err != nil) != (len(in) == 0) {
 			t.Fatalf("%d bytes: %q was read, %v", len(in), read, err)
 		}
-		for _, piece := range []int{1, 7} {
-			if h, _, _ := look(in, piece); h != whole {
-				t.Errorf("at once it is %+v, in pieces of %d %+v", whole, piece, h)
+		for _, readSize := range []int{1, 7} {
+			if h, _, _ := inspectHello(in, readSize); h != whole {
+				t.Errorf("at once it is %+v, in pieces of %d %+v", whole, readSize, h)
 			}
 		}
 		if whole.Kind == Unreadable {
 			return
 		}
 		understood := errors.New("understood")
-		err = tls.Server(&saying{r: bytes.NewReader(in)}, &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
-			if name := LowerName(i.ServerName); whole.Kind != TLS || whole.ServerName != name {
+		err = tls.Server(&replayConn{r: bytes.NewReader(in)}, &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(i *tls.ClientHelloInfo) (*tls.Config, error) {
+			if name := LowerServerName(i.ServerName); whole.Kind != TLS || whole.ServerName != name {
 				t.Errorf("Go's server is asked for %q, we saw %+v", name, whole)
 			}
 			return nil, understood

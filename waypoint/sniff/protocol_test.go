@@ -14,24 +14,24 @@ import (
 )
 
 // client says something in pieces, and ends.
-type client struct {
+type chunkedConn struct {
 	message.Conn // nobody asks for more than Read
 	r            *bytes.Reader
-	piece        int
+	readSize     int
 }
 
-func (c *client) Read(p []byte) (int, error) { return c.r.Read(p[:min(len(p), c.piece)]) }
+func (c *chunkedConn) Read(p []byte) (int, error) { return c.r.Read(p[:min(len(p), c.readSize)]) }
 
-func protocolOf(in string, piece int) (compiled.Sniffed, []byte, error) {
-	o := Open(&client{r: bytes.NewReader([]byte(in)), piece: piece}, 0)
+func detectProtocol(in string, readSize int) (compiled.SniffedProtocol, []byte, error) {
+	o := NewInspector(&chunkedConn{r: bytes.NewReader([]byte(in)), readSize: readSize}, 0)
 	p, err := o.Protocol()
 	return p, o.Bytes(), err
 }
 
 // What Envoy 1.40's http_inspector says of the same lines; where it differs, the line says so.
-func TestProtocol(t *testing.T) {
+func TestProtocolMatchesEnvoy(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }
-	for protocol, lines := range map[compiled.Sniffed][]string{
+	for protocol, lines := range map[compiled.SniffedProtocol][]string{
 		compiled.HTTP11: {
 			"GET / HTTP/1.1\r\n", "GET / HTTP/1.1\n", "GET / HTTP/1.1 \r\n", "GET  / HTTP/1.1\r\n", "GET http://a/b HTTP/1.1\r\n", "CONNECT a:80 HTTP/1.1\r\n", "FOO / HTTP/1.1\r\n",
 			"PRI * HTTP/1.1\r\n", long("HTTP/1.1"),
@@ -43,21 +43,21 @@ func TestProtocol(t *testing.T) {
 			"GET /\r\n", "GET / \r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx", long("HTTP/1.0"),
 			"\r\nGET / HTTP/1.0\r\n", // no HTTP to Envoy, which comes to the same
 		},
-		compiled.H2C: {Preface},
-		compiled.Unknown: {
+		compiled.H2C: {HTTP2Preface},
+		compiled.UnknownProtocol: {
 			"hello\r\n", "SELECT 1\r\n", "EHLO a\r\n", "?!bytes", "GET\r\n", "GET \r\n", "GET / HT", "\x16\x03\x01", " GET / HTTP/1.1\r\n", "A/B / HTTP/1.1\r\n",
 			"get / HTTP/1.1\r\n", // HTTP to Envoy, which waits for the end of the line
 		},
 	} {
 		for _, in := range lines {
-			for _, piece := range []int{3, 1 << 20} {
-				if got, _, err := protocolOf(in, piece); got != protocol || err != nil {
+			for _, readSize := range []int{3, 1 << 20} {
+				if got, _, err := detectProtocol(in, readSize); got != protocol || err != nil {
 					t.Errorf("%.40q is protocol %v, want %v; %v", in, got, protocol, err)
 				}
 			}
 		}
 	}
-	if _, _, err := protocolOf("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n", 1000); !errors.Is(err, errLongLine) {
+	if _, _, err := detectProtocol("GET /"+strings.Repeat("a", 70_000)+" HTTP/1.1\r\n", 1000); !errors.Is(err, errFirstLineTooLong) {
 		t.Errorf("a line of 70 KB: %v", err)
 	}
 }
@@ -66,26 +66,26 @@ func TestProtocol(t *testing.T) {
 // take for a request of HTTP/1.1 never gets the TCP chain, whose policies know no method or path.
 func FuzzProtocol(f *testing.F) {
 	for _, s := range []string{
-		"GET / HTTP/1.1\r\nHost: a\r\n\r\n", Preface, "\r\n" + Preface, "\r\nGET / HTTP/1.0\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx",
+		"GET / HTTP/1.1\r\nHost: a\r\n\r\n", HTTP2Preface, "\r\n" + HTTP2Preface, "\r\nGET / HTTP/1.0\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx",
 		"CONNECT a:80 HTTP/1.1\r\nHost: a\r\n\r\n", "GET /\r\n", "get / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01", "SELECT 1\n", "A", "\n", "VERSION-CONTROL / HTTP/1.1\r\n\r\n",
 	} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, in []byte) {
-		whole, read, err := protocolOf(string(in), len(in)+1)
+		whole, read, err := detectProtocol(string(in), len(in)+1)
 		if !bytes.HasPrefix(in, read) {
 			t.Fatalf("%q is not what came", read)
 		}
-		if (err != nil) != (len(in) == 0 || errors.Is(err, errLongLine)) {
+		if (err != nil) != (len(in) == 0 || errors.Is(err, errFirstLineTooLong)) {
 			t.Fatalf("%d bytes: %v", len(in), err)
 		}
-		for _, piece := range []int{1, 7} {
-			if p, _, _ := protocolOf(string(in), piece); p != whole {
-				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, piece, p)
+		for _, readSize := range []int{1, 7} {
+			if p, _, _ := detectProtocol(string(in), readSize); p != whole {
+				t.Errorf("at once it is protocol %v, in pieces of %d %v", whole, readSize, p)
 			}
 		}
-		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxLine))); err == nil && isMethod(r.Method) &&
-			(whole == compiled.Unknown || whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
+		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxFirstLine))); err == nil && isMethod(r.Method) &&
+			(whole == compiled.UnknownProtocol || whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
 			t.Errorf("%s %s gets the TCP chain", r.Method, r.RequestURI)
 		}
 	})
@@ -93,15 +93,15 @@ func FuzzProtocol(f *testing.F) {
 
 // isMethod: a word in other letters is none here; see classify.
 func isMethod(s string) bool {
-	return len(s) <= maxMethod && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") == ""
+	return len(s) <= maxMethodLen && strings.Trim(s, "ABCDEFGHIJKLMNOPQRSTUVWXYZ-_") == ""
 }
 
 // An HTTP server behind the TCP chain may take the first line of HTTP/2's preface for a request; half a line it does not.
-func TestAPrefaceCutShort(t *testing.T) {
-	for in, want := range map[string]compiled.Sniffed{
-		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C, "PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.Unknown,
+func TestTruncatedPrefaceIsHTTP2(t *testing.T) {
+	for in, want := range map[string]compiled.SniffedProtocol{
+		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C, "PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.UnknownProtocol,
 	} {
-		got, read, err := protocolOf(in, 5)
+		got, read, err := detectProtocol(in, 5)
 		if got != want || string(read) != in || err != nil {
 			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)
 		}
@@ -109,12 +109,12 @@ func TestAPrefaceCutShort(t *testing.T) {
 }
 
 // nginx and Node.js take a request behind any number of empty lines. Ours refuses it, so it must not get the TCP chain.
-func TestBehindEmptyLines(t *testing.T) {
-	for in, want := range map[string]compiled.Sniffed{
-		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\r\n\r\n" + Preface: compiled.H2C,
-		"\r\n\r\nhello\r\n": compiled.Unknown, "\r\rGET /admin HTTP/1.1\r\n": compiled.Unknown,
+func TestLeadingEmptyLinesAreSkipped(t *testing.T) {
+	for in, want := range map[string]compiled.SniffedProtocol{
+		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\r\n\r\n" + HTTP2Preface: compiled.H2C,
+		"\r\n\r\nhello\r\n": compiled.UnknownProtocol, "\r\rGET /admin HTTP/1.1\r\n": compiled.UnknownProtocol,
 	} {
-		if got, read, err := protocolOf(in, 3); got != want || !strings.HasPrefix(in, string(read)) || err != nil {
+		if got, read, err := detectProtocol(in, 3); got != want || !strings.HasPrefix(in, string(read)) || err != nil {
 			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)
 		}
 	}

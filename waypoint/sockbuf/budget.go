@@ -18,18 +18,18 @@ import (
 const (
 	// firstCheck is how many bytes a socket transfers before its buffer counts.
 	// Sockets that carry only small messages never cost a system call.
-	firstCheck = 16 << 10
+	firstCheckBytes = 16 << 10
 	// checkEvery is the most bytes between two checks. The kernel at most doubles a
 	// buffer per round trip, so it cannot grow far in that time.
-	checkEvery = 256 << 10
+	maxCheckBytes = 256 << 10
 	// minSize is the smallest buffer. It holds about ten Ethernet segments.
-	minSize = 16 << 10
+	minBufferSize = 16 << 10
 	// minSegments raises that on links with large segments. If the window is smaller
 	// than a segment, the sender pauses for 200 ms before each one.
 	minSegments = 4
 	// sweepEvery limits how often idle buffers are looked for, since that takes one
 	// system call per socket.
-	sweepEvery = time.Second
+	sweepInterval = time.Second
 )
 
 // A Budget limits the total size of the buffers of busy sockets. The total can
@@ -38,15 +38,15 @@ const (
 type Budget struct {
 	limit func() int64
 
-	mu    sync.Mutex
-	busy  map[*Buffer]int64 // the size of each buffer that counts
-	total int64
-	swept time.Time
+	mu          sync.Mutex
+	busyBuffers map[*Buffer]int64 // the size of each buffer that counts
+	total       int64
+	lastSweep   time.Time
 }
 
 // NewBudget returns a budget of limit() bytes. The limit may change over time.
 func NewBudget(limit func() int64) *Budget {
-	return &Budget{limit: limit, busy: map[*Buffer]int64{}}
+	return &Budget{limit: limit, busyBuffers: map[*Buffer]int64{}}
 }
 
 // Total returns the total size in bytes of the buffers that count.
@@ -71,12 +71,12 @@ type Buffer struct {
 	kernel kernelBuffer
 
 	// These belong to the goroutine that calls Transferred.
-	untilCheck int
-	fixed      bool // automatic tuning is turned off
+	bytesUntilCheck int
+	autotuneOff     bool // automatic tuning is turned off
 
 	// These are guarded by budget.mu.
-	checked time.Time
-	closed  bool
+	lastCheck time.Time
+	closed    bool
 }
 
 // kernelBuffer is the kernel's side of a buffer. Errors, such as those of a closed
@@ -98,7 +98,7 @@ func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
 	if b == nil || kernel == nil {
 		return nil
 	}
-	return &Buffer{budget: b, kernel: kernel, untilCheck: firstCheck}
+	return &Buffer{budget: b, kernel: kernel, bytesUntilCheck: firstCheckBytes}
 }
 
 // Transferred records that n bytes were read or written. Calls for one Buffer must
@@ -107,26 +107,26 @@ func (f *Buffer) Transferred(n int) {
 	if f == nil {
 		return
 	}
-	if f.untilCheck -= n; f.untilCheck <= 0 {
-		f.check()
+	if f.bytesUntilCheck -= n; f.bytesUntilCheck <= 0 {
+		f.resizeIfNeeded()
 	}
 }
 
 // check resizes the buffer if the budget requires it or allows it again.
-func (f *Buffer) check() {
+func (f *Buffer) resizeIfNeeded() {
 	size := f.kernel.size()
-	allowed, scarce := f.budget.charge(f, size, max(minSize, minSegments*f.kernel.segmentSize()))
+	allowed, scarce := f.budget.charge(f, size, max(minBufferSize, minSegments*f.kernel.segmentSize()))
 	switch {
-	case scarce && (!f.fixed || allowed != size):
+	case scarce && (!f.autotuneOff || allowed != size):
 		f.kernel.setSize(allowed)
-		f.fixed = true
-	case !scarce && f.fixed:
-		if f.fixed = !f.kernel.autotune(); f.fixed {
+		f.autotuneOff = true
+	case !scarce && f.autotuneOff:
+		if f.autotuneOff = !f.kernel.autotune(); f.autotuneOff {
 			f.kernel.setSize(min(2*size, allowed)) // Linux before 5.14 cannot undo setSize.
 		}
 	}
 	// A small buffer is checked often, so that it recovers when memory is free.
-	f.untilCheck = int(min(max(min(size, allowed)/4, firstCheck), checkEvery))
+	f.bytesUntilCheck = int(min(max(min(size, allowed)/4, firstCheckBytes), maxCheckBytes))
 }
 
 // charge counts f, whose buffer has the given size. It returns the size that the
@@ -138,33 +138,33 @@ func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce boo
 		return size, false
 	}
 	now, limit := time.Now(), b.limit()
-	f.checked = now
+	f.lastCheck = now
 	// A buffer can double before its next check, so there must be room for that.
-	if b.total-b.busy[f]+2*size > limit {
+	if b.total-b.busyBuffers[f]+2*size > limit {
 		b.sweepLocked(now)
 	}
-	others := b.total - b.busy[f]
-	b.busy[f] = size
+	others := b.total - b.busyBuffers[f]
+	b.busyBuffers[f] = size
 	allowed, scarce = limit-others, others+2*size > limit
 	if scarce {
-		allowed = max(min(allowed, limit/int64(len(b.busy)))&^(minSize-1), floor)
-		b.busy[f] = allowed
+		allowed = max(min(allowed, limit/int64(len(b.busyBuffers)))&^(minBufferSize-1), floor)
+		b.busyBuffers[f] = allowed
 	}
-	b.total = others + b.busy[f]
+	b.total = others + b.busyBuffers[f]
 	return allowed, scarce
 }
 
 // sweepLocked stops counting buffers that are idle and empty, such as those of
 // pooled connections. They count again when data moves.
 func (b *Budget) sweepLocked(now time.Time) {
-	if now.Sub(b.swept) < sweepEvery {
+	if now.Sub(b.lastSweep) < sweepInterval {
 		return
 	}
-	b.swept = now
-	for f, size := range b.busy {
-		if now.Sub(f.checked) >= sweepEvery && f.kernel.isEmpty() {
+	b.lastSweep = now
+	for f, size := range b.busyBuffers {
+		if now.Sub(f.lastCheck) >= sweepInterval && f.kernel.isEmpty() {
 			b.total -= size
-			delete(b.busy, f)
+			delete(b.busyBuffers, f)
 		}
 	}
 }
@@ -179,6 +179,6 @@ func (f *Buffer) Close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	f.closed = true
-	b.total -= b.busy[f]
-	delete(b.busy, f)
+	b.total -= b.busyBuffers[f]
+	delete(b.busyBuffers, f)
 }

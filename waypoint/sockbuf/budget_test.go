@@ -20,7 +20,7 @@ func (k *fakeBuffer) autotune() bool      { k.fixed = false; return true }
 
 func (k *fakeBuffer) transfer(f *Buffer) {
 	for range 10 {
-		if f.Transferred(checkEvery); !k.fixed {
+		if f.Transferred(maxCheckBytes); !k.fixed {
 			k.bytes = min(2*k.bytes, 4<<20)
 		}
 	}
@@ -28,7 +28,7 @@ func (k *fakeBuffer) transfer(f *Buffer) {
 
 func newDownload(b *Budget) (*Buffer, *fakeBuffer) {
 	k := &fakeBuffer{bytes: 128 << 10}
-	f := &Buffer{budget: b, kernel: k, untilCheck: firstCheck}
+	f := &Buffer{budget: b, kernel: k, bytesUntilCheck: firstCheckBytes}
 	k.transfer(f)
 	return f, k
 }
@@ -55,7 +55,7 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 		f, k := newDownload(b)
 		buffers, total = append(buffers, f), total+k.bytes
 	}
-	if most := int64(testLimit + downloads*minSize); total > most {
+	if most := int64(testLimit + downloads*minBufferSize); total > most {
 		t.Errorf("the buffers have %d bytes, want at most %d", total, most)
 	}
 	last, k := newDownload(b)
@@ -66,7 +66,7 @@ func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
 		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
 	}
 	last.Close()
-	if last.Transferred(checkEvery); b.Total() != 0 {
+	if last.Transferred(maxCheckBytes); b.Total() != 0 {
 		t.Errorf("%d bytes are counted after all sockets were closed", b.Total())
 	}
 }
@@ -79,7 +79,7 @@ func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
 			_, k := newDownload(b)
 			k.empty = true
 		}
-		time.Sleep(sweepEvery)
+		time.Sleep(sweepInterval)
 		if _, k := newDownload(b); k.fixed {
 			t.Errorf("the new download has the buffer %+v, want automatic tuning", k)
 		}

@@ -11,18 +11,18 @@ import (
 )
 
 // resets is a tunnel that only learns whether it was reset.
-type resets struct {
+type resetRecorder struct {
 	message.Conn
 	codes []message.ResetCode
 }
 
-func (r *resets) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
+func (r *resetRecorder) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
 
 // The chain may go between the moment at which a tunnel was dispatched to it and the session's own look at it.
-func TestChainThatIsGoneWhenTheSessionBegins(t *testing.T) {
-	env := &Env{Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
-	down := &resets{}
-	env.New(down, &filter.Conn{}, chainFunc(func() *compiled.Chain { return nil })).Serve(nil)
+func TestChainRemovedBeforeServe(t *testing.T) {
+	env := &Env{LookupPeer: func(*compiled.Endpoint, *hbone.PeerInfo) *telemetry.Peer { return nil }}
+	down := &resetRecorder{}
+	env.NewSession(down, &filter.Conn{}, chainFunc(func() *compiled.Chain { return nil })).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(), env.Stats.Active.Load())
 	}

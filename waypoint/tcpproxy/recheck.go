@@ -7,7 +7,7 @@ import (
 )
 
 // Chains finds the filter chain of a session.
-type Chains interface {
+type ChainResolver interface {
 	// Current returns the session's chain in the active configuration, or nil if
 	// there is none, and the recheck result for the session's tunnel. It does not
 	// block.
@@ -19,46 +19,46 @@ type Chains interface {
 // gone, the session is reset after the drain time. Recheck runs no filter, and
 // is safe for concurrent use.
 func (s *Session) Recheck() {
-	s.checking.Lock()
-	defer s.checking.Unlock()
+	s.checkMu.Lock()
+	defer s.checkMu.Unlock()
 	s.mu.Lock()
-	over, way := s.over, s.way
+	over, way := s.closed, s.dialGeneration
 	s.mu.Unlock()
-	if over || s.admitted == nil { // Serve rechecks the session after admitting it.
+	if over || s.admittedChain == nil { // Serve rechecks the session after admitting it.
 		return
 	}
 	chain, tunnel := s.chains.Current()
 	result, reason := s.compareLocked(chain)
 	switch result = result.Or(tunnel); {
 	case result.Action == recheck.Deny:
-		s.end(result.Denial)
-	case !way.Holds():
-		s.end(&tlsChanged)
+		s.abort(result.Denial)
+	case !way.AllowsLongLived():
+		s.abort(&upstreamTLSChanged)
 	case result.Action == recheck.Drain:
-		s.drain.Start(s.env.DrainTime, func() { s.end(reason) })
+		s.drainTimer.Start(s.env.DrainTime, func() { s.abort(reason) })
 	default:
-		s.drain.Stop()
+		s.drainTimer.Stop()
 	}
 }
 
 // compareLocked compares chain with the one that admitted the session. reason is
 // logged if the session is still open after the drain time.
 func (s *Session) compareLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
-	if d := unusable(chain); d != nil {
+	if d := checkChain(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d
 	}
 	if chain.ReadsServerName && s.info.UnreadableHello {
 		return recheck.Result{Action: recheck.Deny, Denial: &unreadableHello}, nil
 	}
-	if chain != s.checked {
-		s.checked, s.result = chain, recheck.Connection(s.admitted.NetworkPlan, chain.NetworkPlan, s.info)
+	if chain != s.checkedChain {
+		s.checkedChain, s.result = chain, recheck.Connection(s.admittedChain.NetworkPlan, chain.NetworkPlan, s.info)
 	}
-	return s.result, &drained
+	return s.result, &drainTimeExpired
 }
 
 // stopDrain releases the drain timer of a session that is over.
 func (s *Session) stopDrain() {
-	s.checking.Lock()
-	defer s.checking.Unlock()
-	s.drain.Stop()
+	s.checkMu.Lock()
+	defer s.checkMu.Unlock()
+	s.drainTimer.Stop()
 }

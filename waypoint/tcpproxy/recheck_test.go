@@ -52,34 +52,34 @@ func planOf(filters ...filter.Network) *recheck.Plan {
 }
 
 func TestNewGuardDrainsSession(t *testing.T) {
-	newGuard := func(m *mesh) filter.Network {
-		return new(gate(func(*filter.Conn) *filter.Denial {
+	newGuard := func(m *testMesh) filter.Network {
+		return new(networkFilterFunc(func(*filter.Conn) *filter.Denial {
 			m.t.Error("a filter ran after the push")
 			return nil
 		}))
 	}
-	push := func(m *mesh, filters ...filter.Network) {
-		m.filters(filters...)
+	push := func(m *testMesh, filters ...filter.Network) {
+		m.setFilters(filters...)
 		m.session.Recheck()
 		time.Sleep(30 * time.Second)
 	}
-	for name, run := range map[string]func(m *mesh){
-		"later pushes do not extend the drain": func(m *mesh) {
+	for name, run := range map[string]func(m *testMesh){
+		"later pushes do not extend the drain": func(m *testMesh) {
 			push(m, newGuard(m))
-			m.want("", "", "")
+			m.checkState("", "", "")
 			push(m, newGuard(m))
-			m.want(reset, reset, "after 45s - configuration_changed, duration_limit drainDuration")
+			m.checkState(resetMarker, resetMarker, "after 45s - configuration_changed, duration_limit drainDuration")
 		},
-		"reverting the change cancels the drain": func(m *mesh) {
+		"reverting the change cancels the drain": func(m *testMesh) {
 			push(m, newGuard(m))
 			push(m)
-			m.want("", "", "")
+			m.checkState("", "", "")
 		},
-		"a denial does not wait for the drain": func(m *mesh) {
-			push(m, newGuard(m), verdict("new", false))
-			m.want(reset, reset, "after 0s - denied")
+		"a denial does not wait for the drain": func(m *testMesh) {
+			push(m, newGuard(m), newFixedPolicy("new", false))
+			m.checkState(resetMarker, resetMarker, "after 0s - denied")
 		},
 	} {
-		t.Run(name, func(t *testing.T) { inMesh(t, func(m *mesh) { m.begin(); run(m) }) })
+		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); run(m) }) })
 	}
 }

@@ -7,12 +7,12 @@ import (
 )
 
 // awaitOrPark waits until the client says something, and does without a goroutine if that lasts. true: another goroutine goes on when it does.
-func (c *inner) awaitOrPark() bool {
-	waits, ok := c.conn.Conn.(interface{ AwaitOrPark(h2.Sleeper) bool })
+func (c *tunneledConn) awaitOrPark() bool {
+	waits, ok := c.httpConn.Conn.(interface{ AwaitOrPark(h2.Parkable) bool })
 	return ok && waits.AwaitOrPark(c)
 }
 
 // Park implements [h2.Sleeper].
-func (c *inner) Park() (resume func()) {
+func (c *tunneledConn) Park() (resume func()) {
 	return func() { c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

@@ -24,17 +24,17 @@ type port struct {
 	listener net.Listener
 	acceptor *hbone.Acceptor
 	// last is the listener that the address had in the configuration before: when it has none any more, connections end by that one.
-	last atomic.Pointer[compiled.Listener]
+	lastListener atomic.Pointer[compiled.Listener]
 
-	mu          sync.Mutex
-	plan        *recheck.Plan // of the HTTP filters for CONNECT requests
-	planChanged time.Time     // when the stages of plan last changed
+	mu            sync.Mutex
+	plan          *recheck.Plan // of the HTTP filters for CONNECT requests
+	planChangedAt time.Time     // when the stages of plan last changed
 }
 
 // Bind makes the sockets those that the Program names; it returns what could not be bound. A listener whose certificate has not come yet
 // is left for the next time, which its coming brings about: a client that nobody listens to tries another endpoint, one whose handshake
 // fails has lost a request.
-func (s *Server) Bind(prog *compiled.Program) error {
+func (s *Server) Bind(prog *compiled.Config) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
@@ -49,23 +49,23 @@ func (s *Server) Bind(prog *compiled.Program) error {
 		}
 	}
 	// An address that is gone may be in the way of a new one, as 0.0.0.0 is of every other: it is closed first.
-	for a, p := range s.bound {
+	for a, p := range s.portsByAddr {
 		if wanted[a] == nil {
 			_ = p.listener.Close() // stops Accept; connections go on
-			p.acceptor.Drain(hbone.Drain{Grace: s.DrainTime, Latecomers: s.Latecomers})
-			delete(s.bound, a)
+			p.acceptor.Drain(hbone.DrainOptions{Grace: s.DrainTime, NewConnGrace: s.NewConnGrace})
+			delete(s.portsByAddr, a)
 		}
 	}
 	var failed error
 	for a, l := range wanted {
-		if s.bound[a] == nil && s.canServe(l) {
-			if err := s.open(a); err != nil {
+		if s.portsByAddr[a] == nil && s.canServe(l) {
+			if err := s.listenLocked(a); err != nil {
 				failed = fmt.Errorf("listener %q: failed to listen on %s: %w", l.Name, a, err)
 				continue
 			}
 		}
-		if p := s.bound[a]; p != nil {
-			p.last.Store(l)
+		if p := s.portsByAddr[a]; p != nil {
+			p.lastListener.Store(l)
 		}
 	}
 	return failed
@@ -73,22 +73,22 @@ func (s *Server) Bind(prog *compiled.Program) error {
 
 // canServe tells whether a listener can finish handshakes. One that is refused never can, and says so to those who connect.
 func (s *Server) canServe(l *compiled.Listener) bool {
-	if l.Refused != nil || l.TLS == nil {
+	if l.ConfigErr != nil || l.TLS == nil {
 		return true
 	}
-	ctx, err := s.Contexts.Server(l.TLS.Key, l.TLS.Context)
+	ctx, err := s.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
 	return err != nil || ctx.Ready() == nil
 }
 
 // open is called with the lock held.
-func (s *Server) open(a netip.AddrPort) error {
+func (s *Server) listenLocked(a netip.AddrPort) error {
 	l, err := s.Listen(a)
 	if err != nil {
 		return err
 	}
 	p := &port{server: s, addr: a, listener: l}
 	p.acceptor = p.newAcceptor()
-	s.bound[a], s.acceptors = p, append(s.acceptors, p.acceptor)
+	s.portsByAddr[a], s.acceptors = p, append(s.acceptors, p.acceptor)
 	s.Log.Info("listening", "address", l.Addr().String())
 	go func() {
 		if err := p.acceptor.Serve(context.Background(), l); err != nil {
@@ -99,18 +99,18 @@ func (s *Server) open(a netip.AddrPort) error {
 }
 
 // ports returns the ports that are bound.
-func (s *Server) ports() []*port {
+func (s *Server) boundPorts() []*port {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Collect(maps.Values(s.bound))
+	return slices.Collect(maps.Values(s.portsByAddr))
 }
 
 // IsOpen tells whether all addresses of the Program's listeners are bound.
-func (s *Server) IsOpen(prog *compiled.Program) bool {
+func (s *Server) IsListening(prog *compiled.Config) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return !slices.ContainsFunc(prog.Listeners, func(l *compiled.Listener) bool {
-		return slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool { return s.bound[a] == nil })
+		return slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool { return s.portsByAddr[a] == nil })
 	})
 }
 
@@ -118,7 +118,7 @@ func (s *Server) IsOpen(prog *compiled.Program) bool {
 func (s *Server) Addresses() (all []net.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, p := range s.bound {
+	for _, p := range s.portsByAddr {
 		all = append(all, p.listener.Addr())
 	}
 	return all
@@ -128,7 +128,7 @@ func (s *Server) Addresses() (all []net.Addr) {
 func (s *Server) Close() {
 	s.mu.Lock()
 	s.closed = true
-	for _, p := range s.bound {
+	for _, p := range s.portsByAddr {
 		_ = p.listener.Close() // the process ends: there is nobody to tell
 	}
 	s.mu.Unlock()
@@ -145,16 +145,16 @@ func (s *Server) Acceptors() []*hbone.Acceptor {
 }
 
 // Drain ends all HBONE connections in good order.
-func (s *Server) Drain(d hbone.Drain) {
+func (s *Server) Drain(d hbone.DrainOptions) {
 	for _, a := range s.Acceptors() {
 		a.Drain(d)
 	}
 }
 
 // Streams is the number of tunnels that are open.
-func (s *Server) Streams() (n int) {
+func (s *Server) ActiveStreams() (n int) {
 	for _, a := range s.Acceptors() {
-		n += a.Streams()
+		n += a.ActiveStreams()
 	}
 	return n
 }

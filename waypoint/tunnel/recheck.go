@@ -12,14 +12,14 @@ import (
 // Recheck applies the active configuration to open TCP sessions, in-flight
 // requests and HBONE connections. It runs no filter and calls no service.
 func (s *Server) Recheck() {
-	s.rechecking.Lock()
-	defer s.rechecking.Unlock()
+	s.recheckMu.Lock()
+	defer s.recheckMu.Unlock()
 	for session := range s.sessions.Range {
 		session.(*tcpproxy.Session).Recheck()
 	}
 	s.Exchange.Recheck()
-	for _, p := range s.ports() {
-		if chain := p.Now(); chain != nil {
+	for _, p := range s.boundPorts() {
+		if chain := p.ForNewRequest(); chain != nil {
 			p.drainDeadline(chain)
 		}
 		p.drainRejectedClients()
@@ -27,8 +27,8 @@ func (s *Server) Recheck() {
 }
 
 // A view is a tunnel's state under one Program. It is immutable.
-type view struct {
-	program *compiled.Program
+type configView struct {
+	config *compiled.Config
 	// portChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the Program has none.
 	portChain, chain *compiled.Chain
@@ -48,16 +48,16 @@ type view struct {
 }
 
 // Current implements [exchange.Chains] and [tcpproxy.Chains].
-func (c *inner) Current() (*compiled.Chain, recheck.Result) {
+func (c *tunneledConn) Current() (*compiled.Chain, recheck.Result) {
 	v := c.currentView()
 	return v.chain, v.result
 }
 
 // Now implements [exchange.Chains].
-func (c *inner) Now() *compiled.Chain {
+func (c *tunneledConn) ForNewRequest() *compiled.Chain {
 	v := c.currentView()
 	if v.needsAdmission {
-		v = c.admitAgain()
+		v = c.readmit()
 	}
 	if v.closed || v.deadline != nil && !time.Now().Before(*v.deadline) {
 		return nil
@@ -67,24 +67,24 @@ func (c *inner) Now() *compiled.Chain {
 
 // currentView returns the view for the active Program. It never waits for a
 // service.
-func (c *inner) currentView() *view {
-	if v := c.view.Load(); v != nil && v.program == c.server.InForce.Load() {
+func (c *tunneledConn) currentView() *configView {
+	if v := c.view.Load(); v != nil && v.config == c.server.ActiveConfig.Load() {
 		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	p, last := c.server.InForce.Load(), c.view.Load()
-	if last != nil && last.program == p {
+	p, last := c.server.ActiveConfig.Load(), c.view.Load()
+	if last != nil && last.config == p {
 		return last
 	}
 	v := &c.firstView
 	if last != nil {
-		v = new(view)
+		v = new(configView)
 	}
-	v.portChain = c.connect.Chains.Now()
-	if d := p.Dispatches[c.listener]; d != nil && d.Refused == nil {
+	v.portChain = c.admission.Chains.ForNewRequest()
+	if d := p.InternalListeners[c.listenerName]; d != nil && d.ConfigErr == nil {
 		if leaf := d.Lookup(c.authority, c.info.Local); leaf != nil {
-			v.chain = p.Serving(leaf.ForProtocol(c.protocol))
+			v.chain = p.ServingChain(leaf.ForProtocol(c.protocol))
 		}
 	}
 	if last != nil && last.portChain == v.portChain && last.chain == v.chain {
@@ -92,35 +92,35 @@ func (c *inner) currentView() *view {
 	} else {
 		c.compareLocked(v)
 	}
-	v.program = p
+	v.config = p
 	c.view.Store(v)
 	return v
 }
 
 // compareLocked fills in v by comparing its chains with the filters that the
 // tunnel has passed.
-func (c *inner) compareLocked(v *view) {
-	if v.portChain == nil || v.portChain.Refused != nil {
+func (c *tunneledConn) compareLocked(v *configView) {
+	if v.portChain == nil || v.portChain.ConfigErr != nil {
 		v.result, v.closed = recheck.Result{Action: recheck.Drain}, true
 		return
 	}
-	network := recheck.Connection(c.connect.NetworkPlan, v.portChain.NetworkPlan, c.connect.Conn)
+	network := recheck.Connection(c.admission.NetworkPlan, v.portChain.NetworkPlan, c.admission.Conn)
 	if c.hasNetworkFilters(v) {
 		network = network.Or(recheck.Connection(c.networkPlan, v.chain.NetworkPlan, &c.info))
 	}
-	request := c.connect.Recheck(v.portChain.HTTP)
+	request := c.admission.Recheck(v.portChain.HTTP)
 	v.result = network.Or(request)
 	v.closed = v.result.Action == recheck.Deny
 	v.needsAdmission = !v.closed && network.Action == recheck.Drain
 	if request.Action == recheck.Drain {
-		v.deadline = new(c.connect.Chains.(*port).drainDeadline(v.portChain))
+		v.deadline = new(c.admission.Chains.(*port).drainDeadline(v.portChain))
 	}
 }
 
 // hasNetworkFilters reports whether the tunnel is responsible for the network
 // filters of v.chain. A TCP session rechecks them itself.
-func (c *inner) hasNetworkFilters(v *view) bool {
-	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.Refused == nil
+func (c *tunneledConn) hasNetworkFilters(v *configView) bool {
+	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.ConfigErr == nil
 }
 
 // admitAgain runs changed network filters for a new request in an open tunnel,
@@ -129,25 +129,25 @@ func (c *inner) hasNetworkFilters(v *view) bool {
 //
 // Only new requests wait here. The filters run on copies of the connection,
 // because in-flight requests are still reading the original.
-func (c *inner) admitAgain() *view {
-	c.admitting.Lock()
-	defer c.admitting.Unlock()
+func (c *tunneledConn) readmit() *configView {
+	c.admitMu.Lock()
+	defer c.admitMu.Unlock()
 	for {
 		v := c.currentView()
 		if !v.needsAdmission {
 			return v
 		}
-		outer, allowed := admitCopy(c.connect.Conn, c.connect.NetworkPlan, v.portChain)
+		outer, allowed := admitOnCopy(c.admission.Conn, c.admission.NetworkPlan, v.portChain)
 		inside := &c.info
 		if allowed && c.hasNetworkFilters(v) {
-			inside, allowed = admitCopy(&c.info, c.networkPlan, v.chain)
+			inside, allowed = admitOnCopy(&c.info, c.networkPlan, v.chain)
 		}
-		next := &view{program: v.program, portChain: v.portChain, chain: v.chain}
+		next := &configView{config: v.config, portChain: v.portChain, chain: v.chain}
 		c.mu.Lock()
 		if allowed {
-			c.connect.Conn, c.connect.NetworkPlan = outer, v.portChain.NetworkPlan
+			c.admission.Conn, c.admission.NetworkPlan = outer, v.portChain.NetworkPlan
 			if c.hasNetworkFilters(v) {
-				c.info.Answered, c.networkPlan = inside.Answered, v.chain.NetworkPlan
+				c.info.PassedChecks, c.networkPlan = inside.PassedChecks, v.chain.NetworkPlan
 			}
 			c.compareLocked(next)
 			if !inside.State.Equal(&c.info.State) {
@@ -164,13 +164,13 @@ func (c *inner) admitAgain() *view {
 
 // admitCopy runs the network filters of chain on a copy of conn, unless they
 // have the same guards as the plan that conn has passed.
-func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
+func admitOnCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
 	if recheck.SameStages(passed, chain.NetworkPlan) {
 		return conn, true
 	}
-	own := conn.Clone()
-	own.Begun = true
-	return own, denied(anybody{}, chain, own) == nil
+	clone := conn.Clone()
+	clone.Admitted = true
+	return clone, runNetworkFilters(nopResetNotifier{}, chain, clone) == nil
 }
 
 // drainDeadline returns when tunnels stop accepting requests if they were opened
@@ -179,35 +179,35 @@ func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (
 func (p *port) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if chain.Refused == nil && !recheck.SameStages(p.plan, chain.HTTP.Plan) {
-		p.plan, p.planChanged = chain.HTTP.Plan, time.Now()
+	if chain.ConfigErr == nil && !recheck.SameStages(p.plan, chain.HTTP.RecheckPlan) {
+		p.plan, p.planChangedAt = chain.HTTP.RecheckPlan, time.Now()
 	}
-	return p.planChanged.Add(p.server.DrainTime)
+	return p.planChangedAt.Add(p.server.DrainTime)
 }
 
 // drainRejectedClients drains the HBONE connections whose handshake would fail
 // under the listener's current TLS settings.
 func (p *port) drainRejectedClients() {
-	l := p.now()
+	l := p.currentListener()
 	if l == nil || l.TLS == nil {
 		return
 	}
-	ctx, err := p.server.Contexts.Server(l.TLS.Key, l.TLS.Context)
+	ctx, err := p.server.TLSContexts.Server(l.TLS.Key, l.TLS.Context)
 	if err != nil || ctx.Ready() != nil {
 		// Without usable settings no client could reconnect, so draining would
 		// only cause an outage. A secret's arrival triggers the next recheck.
 		return
 	}
-	settings := ctx.Settings()
+	settings := ctx.VerifySettings()
 	for _, c := range p.acceptor.Conns() {
-		client := c.Data.(*client)
-		if client.checked == settings {
+		client := c.Data.(*hboneClient)
+		if client.verifiedSettings == settings {
 			continue
 		}
-		client.checked = settings
-		if err := ctx.VerifyEstablished(c.TLS, client.opened); err != nil {
+		client.verifiedSettings = settings
+		if err := ctx.VerifyEstablished(c.TLS, client.connectedAt); err != nil {
 			p.server.Log.Warn("draining an HBONE connection because the listener's TLS settings no longer accept the client",
-				"remote", client.RemoteText, "identity", client.PeerURISAN, "error", err)
+				"remote", client.RemoteString, "identity", client.PeerURISAN, "error", err)
 			c.H2().Shutdown(p.server.DrainTime)
 		}
 	}

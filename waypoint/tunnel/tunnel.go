@@ -43,23 +43,23 @@ import (
 
 // Options are what a Server needs of the rest of the process.
 type Options struct {
-	InForce  *atomic.Pointer[compiled.Program]
-	Exchange *exchange.Env // for HTTP, the CONNECT of a tunnel included; New sets its Enter
-	TCP      *tcpproxy.Env
-	H2       h2.Options // what all connections that clients make have in common
-	Contexts *identity.Contexts
-	GC       *memory.GC
-	Failures *diagnosis.Log
-	Log      *slog.Logger
+	ActiveConfig *atomic.Pointer[compiled.Config]
+	Exchange     *exchange.Env // for HTTP, the CONNECT of a tunnel included; New sets its Enter
+	TCP          *tcpproxy.Env
+	H2           h2.Options // what all connections that clients make have in common
+	TLSContexts  *identity.ContextCache
+	GC           *memory.Reclaimer
+	FailureLog   *diagnosis.Log
+	Log          *slog.Logger
 
 	// Listen binds an address that the configuration names.
 	Listen func(netip.AddrPort) (net.Listener, error)
 	// HandshakeFailed is told of connections whose TLS handshake fails.
-	HandshakeFailed func(remote net.Addr, err error)
+	OnHandshakeError func(remote net.Addr, err error)
 	// Life is that of HBONE connections whose listener sets no limit.
-	Life compiled.ConnectionLife
+	ConnLifetime compiled.ConnectionLifetime
 	// Latecomers is for how long clients may still come to a listener that is gone.
-	Latecomers time.Duration
+	NewConnGrace time.Duration
 	// DrainTime is how long connections and tunnels may continue after a push has
 	// removed their listener, rejected their client or changed one of their guards.
 	// If it is zero, [recheck.DefaultDrainTime] applies.
@@ -69,57 +69,57 @@ type Options struct {
 // Server serves the ports of the configuration in force, and the tunnels that clients open there.
 type Server struct {
 	Options
-	Share      *memory.FairShare // ends tunnels for those of clients that have fewer
-	Overloaded atomic.Uint64     // tunnels that were refused, because nobody had to make room
-	Limit      hbone.Limit       // of the connections of all ports together
-	Newcomers  hbone.Newcomers   // connections of all ports that have had no stream yet
+	FairShare    *memory.FairShare        // ends tunnels for those of clients that have fewer
+	ShedTunnels  atomic.Uint64            // tunnels that were refused, because nobody had to make room
+	ConnLimit    hbone.ConnLimit          // of the connections of all ports together
+	PendingConns hbone.PendingConnLimiter // connections of all ports that have had no stream yet
 
-	mu        sync.Mutex
-	bound     map[netip.AddrPort]*port
-	acceptors []*hbone.Acceptor // those of ports that are closed included: their connections go on for a while
-	closed    bool
+	mu          sync.Mutex
+	portsByAddr map[netip.AddrPort]*port
+	acceptors   []*hbone.Acceptor // those of ports that are closed included: their connections go on for a while
+	closed      bool
 
-	sessions   sync.Map // *tcpproxy.Session, those that are open
-	speakers   speakers
-	rechecking sync.Mutex
-	lastID     atomic.Uint64
+	sessions    sync.Map // *tcpproxy.Session, those that are open
+	serverFirst serverFirstDetector
+	recheckMu   sync.Mutex
+	lastConnID  atomic.Uint64
 }
 
 // New returns a Server that has no port yet; see [Server.Bind].
 func New(o Options) *Server {
 	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
-	s := &Server{Options: o, bound: map[netip.AddrPort]*port{}}
-	s.Share = memory.NewFairShare(s.connections)
-	o.Exchange.Enter = s.enter
+	s := &Server{Options: o, portsByAddr: map[netip.AddrPort]*port{}}
+	s.FairShare = memory.NewFairShare(s.listConnections)
+	o.Exchange.NewTunnelHandler = s.newTunnelHandler
 	return s
 }
 
 // newID returns the number of a connection, be it one of HBONE or one inside of a tunnel.
-func (s *Server) newID() uint64 { return s.lastID.Add(1) }
+func (s *Server) newConnID() uint64 { return s.lastConnID.Add(1) }
 
 // enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
 // makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
 // and a reset follows.
-func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *compiled.Dispatch) exchange.Inside {
-	if to.Refused != nil {
+func (s *Server) newTunnelHandler(x *filter.Exchange, a *exchange.Admission, to *compiled.InternalListener) exchange.TunnelHandler {
+	if to.ConfigErr != nil {
 		return nil // the exchange says why
 	}
-	c := &inner{server: s, connect: a, listener: to.Name, to: to}
+	c := &tunneledConn{server: s, admission: a, listenerName: to.Name, internalListener: to}
 	in := &c.info
-	in.ID, in.Peer, in.Opened = s.newID(), x.Conn.Peer, x.Record.Start.UnixNano()
+	in.ID, in.Peer, in.TunnelStart = s.newConnID(), x.Conn.Peer, x.Record.Start.UnixNano()
 	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
-	x.Conn.State.Upstream(&x.State, &in.State)
-	if to.OriginalDst { // addresses as the listener filter original_dst restores them
-		in.Local = target(&in.State)
-		if text, ok := in.State.Get(filter.OriginalDstRemote); ok {
+	x.Conn.State.CopyShared(&x.State, &in.State)
+	if to.RestoresOriginalDst { // addresses as the listener filter original_dst restores them
+		in.Local = originalDst(&in.State)
+		if text, ok := in.State.Get(filter.OriginalDstRemoteKey); ok {
 			if a, err := netip.ParseAddrPort(text); err == nil {
 				in.Remote = a
 			}
 		}
 	}
 	c.authority, _ = in.State.Get(filter.AuthorityKey)
-	c.leaf = to.Lookup(c.authority, in.Local)
-	if c.leaf == nil && (!in.Local.IsValid() || !to.Inspects(in.Local.Port())) {
+	c.protocolMatch = to.Lookup(c.authority, in.Local)
+	if c.protocolMatch == nil && (!in.Local.IsValid() || !to.InspectsHTTP(in.Local.Port())) {
 		logNoChain(in, to, nil) // the exchange tells the log of failures
 		return nil
 	}
@@ -128,93 +128,93 @@ func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *compiled.D
 
 // target is where a CONNECT wants to go, read from filter state as listener filter original_dst does. A hostname, a missing or
 // bad port and an IPv4-mapped address yield nothing, as in Envoy.
-func target(state *filter.State) netip.AddrPort {
-	text, _ := state.Get(filter.OriginalDstLocal)
+func originalDst(state *filter.State) netip.AddrPort {
+	text, _ := state.Get(filter.OriginalDstLocalKey)
 	a, err := netip.ParseAddrPort(text)
-	if err != nil || a.Addr().Is4In6() || a.Addr().Zone() != "" || !canonicalPort(text) {
+	if err != nil || a.Addr().Is4In6() || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
 		return netip.AddrPort{}
 	}
 	return a
 }
 
 // canonicalPort refuses ports that netip reads but that another parser may read otherwise ("080").
-func canonicalPort(text string) bool {
+func hasCanonicalPort(text string) bool {
 	port := text[strings.LastIndexByte(text, ':')+1:]
 	return port == "0" || port[0] != '0'
 }
 
 // inner is the connection inside a tunnel, and how to find its chain again when the configuration has changed.
-type inner struct {
-	server    *Server
-	connect   *exchange.Admission // of the CONNECT
-	info      filter.Conn
-	listener  string
-	authority string
-	protocol  compiled.Sniffed
-	spoke     atomic.Bool         // the client has said something, or has left
-	conn      exchange.Connection // of HTTP
+type tunneledConn struct {
+	server       *Server
+	admission    *exchange.Admission // of the CONNECT
+	info         filter.Conn
+	listenerName string
+	authority    string
+	protocol     compiled.SniffedProtocol
+	clientActive atomic.Bool         // the client has said something, or has left
+	httpConn     exchange.Connection // of HTTP
 
 	// What the CONNECT met; until Serve.
-	to   *compiled.Dispatch
-	leaf *compiled.ProtocolMatch
+	internalListener *compiled.InternalListener
+	protocolMatch    *compiled.ProtocolMatch
 
 	carriesHTTP bool // set before the first view is computed
 
 	// admitting is held while changed network filters see the tunnel, which may
 	// involve calling a service. It is taken before mu.
-	admitting sync.Mutex
+	admitMu sync.Mutex
 	// mu is held while a view is computed. It guards connect and networkPlan.
 	mu          sync.Mutex
-	networkPlan *recheck.Plan        // the network filters that an HTTP tunnel has passed
-	view        atomic.Pointer[view] // nil until it is first needed
-	firstView   view                 // saves an allocation while no push arrives
+	networkPlan *recheck.Plan              // the network filters that an HTTP tunnel has passed
+	view        atomic.Pointer[configView] // nil until it is first needed
+	firstView   configView                 // saves an allocation while no push arrives
 }
 
 // Serve implements [exchange.Inside].
-func (c *inner) Serve(t message.Conn) {
-	s, to, leaf := c.server, c.to, c.leaf
-	c.to, c.leaf = nil, nil // a configuration that is replaced is not held by the tunnels that it met
+func (c *tunneledConn) Serve(t message.Conn) {
+	s, to, leaf := c.server, c.internalListener, c.protocolMatch
+	c.internalListener, c.protocolMatch = nil, nil // a configuration that is replaced is not held by the tunnels that it met
 	port := c.info.Local.Port()
-	var o *sniff.Opening
+	var o *sniff.Inspector
 	// A chain that does not depend on the protocol needs no sniffing to be chosen. Envoy inspects all the same, and so delays
 	// a server that speaks first; ours does not.
-	if to.Inspects(port) && (leaf == nil || leaf.Chain == nil) {
-		o = sniff.Open(t, to.InspectTimeout)
+	if to.InspectsHTTP(port) && (leaf == nil || leaf.Chain == nil) {
+		o = sniff.NewInspector(t, to.InspectTimeout)
 		if leaf != nil {
-			s.speakers.watch(s, c, leaf.ForProtocol(compiled.HTTP11))
+			s.serverFirst.watch(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
 		c.protocol, err = o.Protocol()
-		c.spoke.Store(true)
-		if err != nil && !goesOn(err, to) {
-			t.Reset(unrecognised(err))
+		c.clientActive.Store(true)
+		if err != nil && !shouldContinueAfter(err, to) {
+			t.Reset(inspectionResetCode(err))
 			return
 		}
 	}
 	var chain *compiled.Chain
 	if leaf != nil {
-		chain = s.InForce.Load().Serving(leaf.ForProtocol(c.protocol))
+		chain = s.ActiveConfig.Load().ServingChain(leaf.ForProtocol(c.protocol))
 	}
 	if chain == nil {
-		logNoChain(&c.info, to, s.Failures)
+		logNoChain(&c.info, to, s.FailureLog)
 		t.Reset(message.ConnectError)
 		return
 	}
 	switch {
 	case chain.HTTP != nil:
 		s.serveHTTP(t, c, chain, o.Bytes())
-	case chain.TCP != nil || chain.Refused != nil:
-		session := s.TCP.New(t, &c.info, c)
+	case chain.TCP != nil || chain.ConfigErr != nil:
+		session := s.TCP.NewSession(t, &c.info, c)
 		if to.InspectsTLS(port) {
 			if o == nil {
-				o = sniff.Open(t, to.InspectTimeout)
+				o = sniff.NewInspector(t, to.InspectTimeout)
 			}
 			// A name that only logs ask for is read when the hello passes: nobody waits for it.
 			if !chain.ReadsServerName {
 				session.WatchHello(to.InspectTimeout)
-			} else if err := c.hello(o); err != nil {
-				if !goesOn(err, to) {
-					t.Reset(unrecognised(err))
+			} else if err := c.readClientHello(o); err != nil {
+				if !shouldContinueAfter(err, to) {
+					t.Reset(inspectionResetCode(err))
 					return
 				}
 				session.WatchHello(to.InspectTimeout) // policy is asked again when a hello comes after all
@@ -229,12 +229,12 @@ func (c *inner) Serve(t message.Conn) {
 }
 
 // goesOn tells whether a connection whose inspection ended with an error is served all the same, as one that is neither HTTP nor TLS.
-func goesOn(err error, to *compiled.Dispatch) bool {
-	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrLate)
+func shouldContinueAfter(err error, to *compiled.InternalListener) bool {
+	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrTimeout)
 }
 
 // unrecognised is how a tunnel ends whose client has not said what it wants: one that has left has done nothing wrong.
-func unrecognised(err error) message.ResetCode {
+func inspectionResetCode(err error) message.ResetCode {
 	if errors.Is(err, io.EOF) {
 		return message.NoError
 	}
@@ -242,7 +242,7 @@ func unrecognised(err error) message.ResetCode {
 }
 
 // hello notes what the client's TLS hello says.
-func (c *inner) hello(o *sniff.Opening) error {
+func (c *tunneledConn) readClientHello(o *sniff.Inspector) error {
 	h, err := o.Hello()
 	c.info.RequestedServerName, c.info.UnreadableHello = h.ServerName, h.Kind == sniff.Unreadable
 	return err
@@ -250,50 +250,50 @@ func (c *inner) hello(o *sniff.Opening) error {
 
 // denied tells whether a network filter refuses a connection, or somebody whom one has asked about it; nil: nobody does. The peer of t can end the
 // wait for the answer.
-func denied(t peer, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
-	info.Authz, info.Questions = telemetry.Authz{}, nil
+func runNetworkFilters(t resetNotifier, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
+	info.Authz, info.PendingChecks = telemetry.Authz{}, nil
 	info.Metadata.Reset()
-	for _, f := range chain.Network {
+	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(info); d != nil {
 			return d
 		}
 	}
-	questions := info.Questions
-	if info.Questions = nil; len(questions) == 0 {
+	checks := info.PendingChecks
+	if info.PendingChecks = nil; len(checks) == 0 {
 		return nil
 	}
-	if d := filter.Ask(t, questions); d != nil {
+	if d := filter.RunChecks(t, checks); d != nil {
 		return d
 	}
-	for _, q := range questions {
-		info.Answered = append(info.Answered, q.Key)
+	for _, q := range checks {
+		info.PassedChecks = append(info.PassedChecks, q.Key)
 	}
 	return nil
 }
 
 // peer may give up.
-type peer interface {
+type resetNotifier interface {
 	OnReset(f func(*message.ResetError))
 }
 
 // anybody is the peer of a connection that goes on meanwhile: its codec hears when it ends.
-type anybody struct{}
+type nopResetNotifier struct{}
 
-func (anybody) OnReset(func(*message.ResetError)) {}
+func (nopResetNotifier) OnReset(func(*message.ResetError)) {}
 
-func (s *Server) serveHTTP(t message.Conn, c *inner, chain *compiled.Chain, prefix []byte) {
-	if d := denied(t, chain, &c.info); d != nil {
+func (s *Server) serveHTTP(t message.Conn, c *tunneledConn, chain *compiled.Chain, prefix []byte) {
+	if d := runNetworkFilters(t, chain, &c.info); d != nil {
 		if d.Cause != failures.Unknown {
-			s.Failures.Diagnose(&diagnosis.Case{Record: recordOf(&c.info, time.Now()), Cause: d.Cause, Said: d.Why})
+			s.FailureLog.Diagnose(&diagnosis.Case{Record: newConnRecord(&c.info, time.Now()), Cause: d.Cause, Detail: d.Reason})
 		}
-		d.Hold(t)
+		d.WaitDelay(t)
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.info.Begun, c.conn.Conn = true, t
+	c.info.Admitted, c.httpConn.Conn = true, t
 	c.carriesHTTP, c.networkPlan = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
-		s.speakers.watch(s, c, chain)
+		s.serverFirst.watch(s, c, chain)
 		if c.awaitOrPark() {
 			return
 		}
@@ -302,8 +302,8 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *compiled.Chain, pref
 }
 
 // serveCodec finds out which version of HTTP the client speaks, and serves its requests.
-func (s *Server) serveCodec(c *inner, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
-	t, isH2 := c.conn.Conn, c.protocol == compiled.H2C
+func (s *Server) serveCodec(c *tunneledConn, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
+	t, isH2 := c.httpConn.Conn, c.protocol == compiled.H2C
 	switch {
 	case codec == hcmv3.HttpConnectionManager_HTTP2:
 		isH2 = true
@@ -311,38 +311,38 @@ func (s *Server) serveCodec(c *inner, codec hcmv3.HttpConnectionManager_CodecTyp
 		isH2 = false
 	case c.protocol == compiled.NotSniffed:
 		// codec_type AUTO on a port that is not sniffed: the HTTP codec itself looks for the preface.
-		buf := firstBytes.Get().(*[firstRead]byte)
-		defer firstBytes.Put(buf) // the codec has taken its bytes by then
+		buf := firstReadPool.Get().(*[firstReadSize]byte)
+		defer firstReadPool.Put(buf) // the codec has taken its bytes by then
 		var err error
 		isH2, prefix, err = sniffPreface(t, buf[:0])
-		c.spoke.Store(true)
+		c.clientActive.Store(true)
 		if err != nil {
 			_ = t.Close() // the client left without a request
 			return
 		}
 	}
-	c.conn = exchange.Connection{Conn: t, Info: &c.info, Chain: c, Prefix: prefix, HTTP2: isH2, H2: &s.H2}
-	err := s.Exchange.ServeConn(&c.conn)
+	c.httpConn = exchange.Connection{Conn: t, Info: &c.info, Chains: c, Prefix: prefix, HTTP2: isH2, H2Options: &s.H2}
+	err := s.Exchange.ServeConn(&c.httpConn)
 	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
 		s.Log.Debug("tunneled connection closed with an error", "local", c.info.Local.String(), "remote", c.info.Remote.String(), "error", err)
 	}
 }
 
 // firstRead is the first read's size: idle tunnels wait in it.
-const firstRead = 64
+const firstReadSize = 64
 
-var firstBytes = sync.Pool{New: func() any { return new([firstRead]byte) }}
+var firstReadPool = sync.Pool{New: func() any { return new([firstReadSize]byte) }}
 
 // sniffPreface tells HTTP/2 from HTTP/1.1 by the first bytes, which it reads into buf.
 func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error) {
 	for {
 		n, err := t.Read(buf[len(buf):cap(buf)])
 		buf = buf[:len(buf)+n]
-		k := min(len(buf), len(sniff.Preface))
-		if k > 0 && string(buf[:k]) != sniff.Preface[:k] {
+		k := min(len(buf), len(sniff.HTTP2Preface))
+		if k > 0 && string(buf[:k]) != sniff.HTTP2Preface[:k] {
 			return false, buf, nil
 		}
-		if k == len(sniff.Preface) {
+		if k == len(sniff.HTTP2Preface) {
 			return true, buf, nil
 		}
 		if err != nil {
@@ -352,19 +352,19 @@ func sniffPreface(t message.Conn, buf []byte) (isH2 bool, read []byte, err error
 }
 
 // recordOf is the record of a connection that came to an end before there was a request, or a session.
-func recordOf(in *filter.Conn, now time.Time) *telemetry.Record {
+func newConnRecord(in *filter.Conn, now time.Time) *telemetry.Record {
 	r := &telemetry.Record{Start: now}
-	in.Describe(r)
+	in.FillRecord(r)
 	return r
 }
 
 // logNoChain tells the listener's own log of a tunnel that leads nowhere, and the log of failures, unless that is nil.
-func logNoChain(in *filter.Conn, to *compiled.Dispatch, log *diagnosis.Log) {
-	r := recordOf(in, time.Now())
+func logNoChain(in *filter.Conn, to *compiled.InternalListener, log *diagnosis.Log) {
+	r := newConnRecord(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	log.Diagnose(&diagnosis.Case{Record: r, Cause: failures.NoService, Tunnel: in.Local, Dispatch: to})
-	for _, l := range to.Logs {
+	log.Diagnose(&diagnosis.Case{Record: r, Cause: failures.NoService, TunnelDst: in.Local, Listener: to})
+	for _, l := range to.AccessLogs {
 		l.Log(r)
 	}
 }

@@ -45,11 +45,11 @@ const (
 // a field that occurs twice holds, a field of the wrong wire type is unknown. It does not keep b. The error names the field.
 func Decode(b []byte) (*Workload, error) {
 	w := &Workload{Healthy: true}
-	var text texts
-	if err := decodeWorkload(b, w, &text); err != nil {
+	var packer stringPacker
+	if err := decodeWorkload(b, w, &packer); err != nil {
 		return nil, err
 	}
-	text.settle()
+	packer.pack()
 	if w.UID == "" {
 		return nil, errors.New("uid: must not be empty")
 	}
@@ -65,17 +65,17 @@ func Decode(b []byte) (*Workload, error) {
 	return w, nil
 }
 
-func decodeWorkload(b []byte, w *Workload, text *texts) error {
-	return eachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error {
+func decodeWorkload(b []byte, w *Workload, packer *stringPacker) error {
+	return forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error {
 		switch typ {
 		case protowire.BytesType:
 			switch num {
 			case fieldUID:
-				return text.add("uid", &w.UID, bytes)
+				return packer.add("uid", &w.UID, bytes)
 			case fieldName:
-				return text.add("name", &w.Name, bytes)
+				return packer.add("name", &w.Name, bytes)
 			case fieldNamespace:
-				return text.add("namespace", &w.Namespace, bytes)
+				return packer.add("namespace", &w.Namespace, bytes)
 			case fieldAddresses:
 				addr, ok := netip.AddrFromSlice(bytes)
 				if !ok {
@@ -85,23 +85,23 @@ func decodeWorkload(b []byte, w *Workload, text *texts) error {
 					w.Addresses = append(w.Addresses, addr)
 				}
 			case fieldNetwork:
-				return text.add("network", &w.Network, bytes)
+				return packer.add("network", &w.Network, bytes)
 			case fieldTrustDomain:
-				return text.add("trust_domain", &w.TrustDomain, bytes)
+				return packer.add("trust_domain", &w.TrustDomain, bytes)
 			case fieldServiceAccount:
-				return text.add("service_account", &w.ServiceAccount, bytes)
+				return packer.add("service_account", &w.ServiceAccount, bytes)
 			case fieldNode:
-				return text.add("node", &w.Node, bytes)
+				return packer.add("node", &w.Node, bytes)
 			case fieldCanonicalName:
-				return text.add("canonical_name", &w.CanonicalName, bytes)
+				return packer.add("canonical_name", &w.CanonicalName, bytes)
 			case fieldCanonicalRevision:
-				return text.add("canonical_revision", &w.CanonicalRevision, bytes)
+				return packer.add("canonical_revision", &w.CanonicalRevision, bytes)
 			case fieldWorkloadName:
-				return text.add("workload_name", &w.WorkloadName, bytes)
+				return packer.add("workload_name", &w.WorkloadName, bytes)
 			case fieldClusterID:
-				return text.add("cluster_id", &w.ClusterID, bytes)
+				return packer.add("cluster_id", &w.ClusterID, bytes)
 			case fieldLocality:
-				return decodeLocality(bytes, w, text)
+				return decodeLocality(bytes, w, packer)
 			}
 		case protowire.VarintType:
 			switch num {
@@ -117,18 +117,18 @@ func decodeWorkload(b []byte, w *Workload, text *texts) error {
 	})
 }
 
-func decodeLocality(b []byte, w *Workload, text *texts) error {
-	err := eachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, _ uint64) error {
+func decodeLocality(b []byte, w *Workload, packer *stringPacker) error {
+	err := forEachField(b, func(num protowire.Number, typ protowire.Type, bytes []byte, _ uint64) error {
 		if typ != protowire.BytesType {
 			return nil
 		}
 		switch num {
 		case fieldRegion:
-			return text.add("region", &w.Region, bytes)
+			return packer.add("region", &w.Region, bytes)
 		case fieldZone:
-			return text.add("zone", &w.Zone, bytes)
+			return packer.add("zone", &w.Zone, bytes)
 		case fieldSubzone:
-			return text.add("subzone", &w.Subzone, bytes)
+			return packer.add("subzone", &w.Subzone, bytes)
 		}
 		return nil
 	})
@@ -140,7 +140,7 @@ func decodeLocality(b []byte, w *Workload, text *texts) error {
 
 // eachField calls f for each field of a message: with bytes if it is length-delimited, with varint if it is that; other fields are
 // passed over.
-func eachField(b []byte, f func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error) error {
+func forEachField(b []byte, f func(num protowire.Number, typ protowire.Type, bytes []byte, varint uint64) error) error {
 	for len(b) > 0 {
 		num, typ, n := protowire.ConsumeTag(b)
 		if n < 0 {
@@ -170,31 +170,31 @@ func eachField(b []byte, f func(num protowire.Number, typ protowire.Type, bytes 
 
 // texts collects the strings of a workload in order to allocate them as one. A mesh has many thousands of workloads with a dozen
 // strings each, most of them shorter than the overhead of an allocation.
-type texts struct {
+type stringPacker struct {
 	parts [16]struct {
 		field *string
 		value []byte
 	}
-	n int
+	count int
 }
 
-func (t *texts) add(name string, field *string, value []byte) error {
+func (t *stringPacker) add(name string, field *string, value []byte) error {
 	if !utf8.Valid(value) {
 		return fmt.Errorf("%s: not UTF-8", name)
 	}
-	for i := range t.parts[:t.n] {
+	for i := range t.parts[:t.count] {
 		if t.parts[i].field == field {
 			t.parts[i].value = value // the last one holds
 			return nil
 		}
 	}
-	t.parts[t.n].field, t.parts[t.n].value = field, value
-	t.n++
+	t.parts[t.count].field, t.parts[t.count].value = field, value
+	t.count++
 	return nil
 }
 
-func (t *texts) settle() {
-	parts := t.parts[:t.n]
+func (t *stringPacker) pack() {
+	parts := t.parts[:t.count]
 	size := 0
 	for _, p := range parts {
 		size += len(p.value)

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-var full = map[string]any{
+var allWorkloadFields = map[string]any{
 	"uid": "Kubernetes//Pod/shop/cart-1", "name": "cart-1", "namespace": "shop", "network": "net1", "cluster_id": "Kubernetes",
 	"trust_domain": "example.org", "service_account": "cart", "node": "node-a", "canonical_name": "cart", "canonical_revision": "v2",
 	"workload_name": "cart", "workload_type": int32(1), "status": int32(1), "network_mode": int32(1),
@@ -23,8 +23,8 @@ var full = map[string]any{
 	"authorization_policies": [][]byte{[]byte("a"), []byte("b")},
 }
 
-func TestDecode(t *testing.T) {
-	got, err := Decode(encode(t, full))
+func TestDecodeAllFields(t *testing.T) {
+	got, err := Decode(encodeWorkload(t, allWorkloadFields))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -46,8 +46,8 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-func TestDecodeElided(t *testing.T) {
-	got, err := Decode(encode(t, map[string]any{"uid": "u"}))
+func TestDecodeAppliesDefaults(t *testing.T) {
+	got, err := Decode(encodeWorkload(t, map[string]any{"uid": "u"}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,13 +60,13 @@ func TestDecodeElided(t *testing.T) {
 }
 
 func TestDecodeErrors(t *testing.T) {
-	good := encode(t, full)
+	good := encodeWorkload(t, allWorkloadFields)
 	for _, c := range []struct {
 		name, want string
 		in         []byte
 	}{
 		{"empty", "uid: must not be empty", nil},
-		{"address of 5 bytes", "addresses: invalid length of 5 bytes", encode(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}})},
+		{"address of 5 bytes", "addresses: invalid length of 5 bytes", encodeWorkload(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}})},
 		{"not UTF-8", "name: not UTF-8", protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), []byte{0xff})},
 		{"truncated", "truncated", append(good[:len(good):len(good)], protowire.AppendTag(nil, 1, protowire.BytesType)...)},
 		{"garbage", "truncated or malformed", []byte("\x0f\xff\xff")},
@@ -80,12 +80,12 @@ func TestDecodeErrors(t *testing.T) {
 
 // FuzzDecode compares with the protobuf library: the same bytes are accepted, save for our own two rules, and mean the same.
 func FuzzDecode(f *testing.F) {
-	good := encode(f, full)
+	good := encodeWorkload(f, allWorkloadFields)
 	f.Add(good)
 	f.Add(append(good, good...)) // fields that occur twice: the last one holds, messages merge
-	f.Add(encode(f, map[string]any{"uid": "u"}))
+	f.Add(encodeWorkload(f, map[string]any{"uid": "u"}))
 	f.Add([]byte{0x0b, 0x0c}) // an empty group
-	desc := schema(f)
+	desc := workloadDescriptor(f)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		got, err := Decode(b)
 		m := dynamicpb.NewMessage(desc)
@@ -129,7 +129,7 @@ func FuzzDecode(f *testing.F) {
 }
 
 func BenchmarkDecode(b *testing.B) {
-	in := encode(b, full)
+	in := encodeWorkload(b, allWorkloadFields)
 	b.ReportAllocs()
 	for b.Loop() {
 		if _, err := Decode(in); err != nil {

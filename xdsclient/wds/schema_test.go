@@ -13,7 +13,7 @@ import (
 
 // schema is istio.workload.Workload as a descriptor in a registry of its own, so that tests encode and decode with the real protobuf
 // library. Fields that Decode skips are here too, to be skipped.
-func schema(t testing.TB) protoreflect.MessageDescriptor {
+func workloadDescriptor(t testing.TB) protoreflect.MessageDescriptor {
 	t.Helper()
 	field := func(name string, num int32, typ descriptorpb.FieldDescriptorProto_Type) *descriptorpb.FieldDescriptorProto {
 		return &descriptorpb.FieldDescriptorProto{
@@ -57,9 +57,9 @@ func schema(t testing.TB) protoreflect.MessageDescriptor {
 }
 
 // message builds a Workload; keys are field names, "region" and so on belong to the locality.
-func message(t testing.TB, fields map[string]any) *dynamicpb.Message {
+func newWorkloadMessage(t testing.TB, fields map[string]any) *dynamicpb.Message {
 	t.Helper()
-	m := dynamicpb.NewMessage(schema(t))
+	m := dynamicpb.NewMessage(workloadDescriptor(t))
 	for name, value := range fields {
 		in := protoreflect.Message(m)
 		switch name {
@@ -82,9 +82,9 @@ func message(t testing.TB, fields map[string]any) *dynamicpb.Message {
 	return m
 }
 
-func encode(t testing.TB, fields map[string]any) []byte {
+func encodeWorkload(t testing.TB, fields map[string]any) []byte {
 	t.Helper()
-	b, err := proto.Marshal(message(t, fields))
+	b, err := proto.Marshal(newWorkloadMessage(t, fields))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,28 +18,28 @@ import (
 
 // istiod does with workloads what istiod does: on the first stream it sends all; on the next, only what the client does not hold in the
 // present version, and the removal of what is gone.
-type istiod struct {
+type fakeIstiod struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
-	streams  int
-	all      []*discoveryv3.Resource // the last one is gone when the second stream comes
-	problems chan string
+	streamCount int
+	workloads   []*discoveryv3.Resource // the last one is gone when the second stream comes
+	problems    chan string
 }
 
-func (s *istiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (s *fakeIstiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
 	first, err := stream.Recv()
 	if err != nil {
 		return err
 	}
-	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n", Resources: s.all}
-	s.streams++
-	if s.streams == 2 {
+	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: xdsclient.TypeWorkload, Nonce: "n", Resources: s.workloads}
+	s.streamCount++
+	if s.streamCount == 2 {
 		resp.Resources = nil
-		for _, r := range s.all {
+		for _, r := range s.workloads {
 			if first.GetInitialResourceVersions()[r.GetName()] != r.GetVersion() {
 				s.problems <- "the client does not hold " + r.GetName()
 			}
 		}
-		resp.RemovedResources = []string{s.all[len(s.all)-1].GetName()}
+		resp.RemovedResources = []string{s.workloads[len(s.workloads)-1].GetName()}
 	}
 	if err := stream.Send(resp); err != nil {
 		return err
@@ -48,7 +48,7 @@ func (s *istiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscovery
 	if err != nil {
 		return err
 	}
-	if s.streams == 2 {
+	if s.streamCount == 2 {
 		<-stream.Context().Done()
 	} else if got := ack.GetErrorDetail().GetMessage(); !strings.HasPrefix(got, "Error adding/updating workload(s) bad: ") {
 		s.problems <- "the first answer says " + got
@@ -57,16 +57,16 @@ func (s *istiod) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscovery
 }
 
 // TestStream runs a Table behind a real client and server.
-func TestStream(t *testing.T) {
+func TestTableFollowsXDSStream(t *testing.T) {
 	resource := func(name, version string, value []byte) *discoveryv3.Resource {
 		return &discoveryv3.Resource{Name: name, Version: version, Resource: &anypb.Any{TypeUrl: xdsclient.TypeWorkload, Value: value}}
 	}
-	server := &istiod{problems: make(chan string, 10)}
+	server := &fakeIstiod{problems: make(chan string, 10)}
 	for i, uid := range []string{"a", "b"} {
-		server.all = append(server.all, resource(uid, "v1", encode(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
+		server.workloads = append(server.workloads, resource(uid, "v1", encodeWorkload(t, map[string]any{"uid": uid, "addresses": [][]byte{{10, 0, 0, byte(i)}}})))
 	}
-	wanted := server.all
-	server.all = append([]*discoveryv3.Resource{resource("bad", "", []byte{0x0a, 99})}, server.all...)
+	wanted := server.workloads
+	server.workloads = append([]*discoveryv3.Resource{resource("bad", "", []byte{0x0a, 99})}, server.workloads...)
 
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -96,10 +96,10 @@ func TestStream(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 	}
-	if w := table.ByAddr(addr("10.0.0.0")); w == nil || w.UID != wanted[0].GetName() {
+	if w := table.ByAddr(mustAddr("10.0.0.0")); w == nil || w.UID != wanted[0].GetName() {
 		t.Errorf("a is %v", w)
 	}
-	if w := table.ByAddr(addr("10.0.0.1")); w != nil {
+	if w := table.ByAddr(mustAddr("10.0.0.1")); w != nil {
 		t.Errorf("b is %v", w)
 	}
 	cancel()

@@ -14,8 +14,8 @@ import (
 type Table struct {
 	network string
 	mu      sync.Mutex // held by whoever changes the table
-	byUID   shards[string, *Workload]
-	byAddr  shards[netip.Addr, []*Workload] // in the order of arrival
+	byUID   shardedMap[string, *Workload]
+	byAddr  shardedMap[netip.Addr, []*Workload] // in the order of arrival
 }
 
 // NewTable returns an empty table. network is the network that the proxy is in (ISTIO_META_NETWORK); it matters only where two
@@ -44,10 +44,10 @@ func (t *Table) ByAddr(addr netip.Addr) *Workload {
 	if len(all) == 1 {
 		return all[0]
 	}
-	return t.choose(all)
+	return t.chooseWorkload(all)
 }
 
-func (t *Table) choose(all []*Workload) *Workload {
+func (t *Table) chooseWorkload(all []*Workload) *Workload {
 	local := slices.ContainsFunc(all, func(w *Workload) bool { return w.Network == t.network })
 	var own, host *Workload
 	hosts := 0
@@ -57,12 +57,12 @@ func (t *Table) choose(all []*Workload) *Workload {
 		case w.HostNetwork:
 			host = w
 			hosts++
-		case own == nil || w.pod() || !own.pod():
+		case own == nil || w.isPod() || !own.isPod():
 			own = w
 		}
 	}
 	switch {
-	case own != nil && (hosts != 1 || own.pod() || !host.pod()):
+	case own != nil && (hosts != 1 || own.isPod() || !host.isPod()):
 		return own
 	case hosts == 1:
 		return host
@@ -71,7 +71,7 @@ func (t *Table) choose(all []*Workload) *Workload {
 }
 
 // pod tells whether the workload is a pod, by its uid: CLUSTER//Pod/NAMESPACE/NAME.
-func (w *Workload) pod() bool { return strings.Contains(w.UID, "//Pod/") }
+func (w *Workload) isPod() bool { return strings.Contains(w.UID, "//Pod/") }
 
 // Len returns the number of workloads.
 func (t *Table) Len() int { return t.byUID.len() }
@@ -100,7 +100,7 @@ func (t *Table) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 func (t *Table) Update(changed []*Workload, removed []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	uids, addrs := t.byUID.edit(), t.byAddr.edit()
+	uids, addrs := t.byUID.beginEdit(), t.byAddr.beginEdit()
 	forget := func(uid string) {
 		old, ok := uids.get(uid)
 		if !ok {

@@ -16,10 +16,10 @@ import (
 )
 
 // Refused is what the client is told, in Envoy's words. Why is for logs.
-const Refused = "RBAC: access denied"
+const DeniedMessage = "RBAC: access denied"
 
 // Verdict is what came of a request.
-type Verdict struct {
+type Decision struct {
 	Allowed bool
 	// Reason is a sentence for logs. "" if allowed.
 	Reason string
@@ -31,7 +31,7 @@ type Verdict struct {
 }
 
 // Message returns the log message for a denial or a dry-run denial.
-func (v *Verdict) Message() string {
+func (v *Decision) Message() string {
 	if v.DryRun {
 		return "request would be denied by a dry-run policy"
 	}
@@ -40,17 +40,17 @@ func (v *Verdict) Message() string {
 
 // clauses bounds how much of the policies is read to find a reason. It takes some ten microseconds: clients that are refused all the time must not keep the
 // server busy. The waypoint's log has the same bound.
-const clauses = 1000
+const maxExplainedClauses = 1000
 
 // Decide asks the policies about every reading of a request. It passes if each reading does.
-func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
-	if !enforces(chain) {
-		return Verdict{Reason: "no policies are loaded for this server, so all requests are denied"}
+func Decide(chain authz.Chain, requests ...*authz.Request) Decision {
+	if !hasPolicies(chain) {
+		return Decision{Reason: "no policies are loaded for this server, so all requests are denied"}
 	}
-	for i, r := range readings {
+	for i, r := range requests {
 		v := chain.Decide(r)
 		if !v.Allowed {
-			out := Verdict{Reason: reasontext.Sentence(chain[v.Stage].Enforced.Why(r, clauses))}
+			out := Decision{Reason: reasontext.Explain(chain[v.Stage].Enforced.Why(r, maxExplainedClauses))}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}
@@ -61,37 +61,37 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 			return out
 		}
 		if v.Custom != nil {
-			return Verdict{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
-				"providers", reasontext.Rule(v.Custom.Policy, v.Custom.Source))}
+			return Decision{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
+				"providers", reasontext.RuleName(v.Custom.Policy, v.Custom.Source))}
 		}
 	}
-	return decideDryRun(chain, readings)
+	return decideDryRun(chain, requests)
 }
 
 // decideDryRun returns the verdict for a request that the enforced policies allow.
-func decideDryRun(chain authz.Chain, readings []*authz.Request) Verdict {
+func decideDryRun(chain authz.Chain, requests []*authz.Request) Decision {
 	if !slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Shadow != nil && s.Provider == "" }) {
-		return Verdict{Allowed: true}
+		return Decision{Allowed: true}
 	}
-	for _, r := range readings {
+	for _, r := range requests {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
-			out := Verdict{Allowed: true, DryRun: true, Reason: reasontext.Sentence(chain[v.Stage].Shadow.Why(r, clauses))}
+			out := Decision{Allowed: true, DryRun: true, Reason: reasontext.Explain(chain[v.Stage].Shadow.Why(r, maxExplainedClauses))}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}
 			return out
 		}
 	}
-	return Verdict{Allowed: true}
+	return Decision{Allowed: true}
 }
 
 // enforces tells a chain that has policies from one that was never filled.
-func enforces(chain authz.Chain) bool {
+func hasPolicies(chain authz.Chain) bool {
 	return slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Enforced != nil || s.Shadow != nil })
 }
 
 // Identity is the SPIFFE identity in the certificate that a TLS client has shown, and that was verified. "" if there is none.
-func Identity(state *tls.ConnectionState) (string, error) {
+func VerifiedIdentity(state *tls.ConnectionState) (string, error) {
 	if state == nil || len(state.VerifiedChains) == 0 || len(state.VerifiedChains[0]) == 0 {
 		return "", nil
 	}
@@ -105,18 +105,18 @@ func Identity(state *tls.ConnectionState) (string, error) {
 	case 0:
 		return "", nil
 	case 1:
-		return found[0], Valid(found[0])
+		return found[0], ValidateSPIFFEID(found[0])
 	}
 	return "", fmt.Errorf("the client's certificate has %d SPIFFE IDs, expected one", len(found))
 }
 
 // Unverified tells that a client has shown a certificate that crypto/tls did not verify.
-func Unverified(state *tls.ConnectionState) bool {
+func HasUnverifiedCert(state *tls.ConnectionState) bool {
 	return state != nil && len(state.PeerCertificates) > 0 && len(state.VerifiedChains) == 0
 }
 
 // Valid wants a SPIFFE ID: a trust domain and a path, without anything that has a second reading (SPIFFE-ID, section 2).
-func Valid(identity string) error {
+func ValidateSPIFFEID(identity string) error {
 	u, err := url.Parse(identity)
 	if err != nil || u.Scheme != "spiffe" || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(identity, "%?# ") || strings.Contains(u.Path, "//") ||
 		slices.ContainsFunc(strings.Split(u.Path, "/"), func(s string) bool { return s == "." || s == ".." }) {
@@ -127,10 +127,12 @@ func Valid(identity string) error {
 }
 
 // Peer is filter state with the client's identity.
-type Peer string
+type PeerState string
 
 // FilterState implements authz.FilterState.
-func (p Peer) FilterState(key string) (string, bool) { return string(p), key == authz.PeerPrincipal }
+func (p PeerState) FilterState(key string) (string, bool) {
+	return string(p), key == authz.PeerPrincipal
+}
 
 // SetPeer says who the client is: an identity, or "" for one that has none.
 func SetPeer(r *authz.Request, identity string) {
@@ -138,11 +140,11 @@ func SetPeer(r *authz.Request, identity string) {
 		r.PeerUnknown = true
 		return
 	}
-	r.FilterState = Peer(identity)
+	r.FilterState = PeerState(identity)
 }
 
 // Claims returns the metadata for a verified token's claims, or nil for no token.
-func Claims(claims map[string]any) (authz.Metadata, error) {
+func ClaimsMetadata(claims map[string]any) (authz.Metadata, error) {
 	if claims == nil {
 		return nil, nil //nolint:nilnil // A missing token is not an error.
 	}
@@ -154,11 +156,11 @@ func Claims(claims map[string]any) (authz.Metadata, error) {
 }
 
 // ErrAddress says that a forwarding header holds something else than addresses.
-var ErrAddress = errors.New("x-forwarded-for contains a value that is not an IP address")
+var ErrInvalidForwardedFor = errors.New("x-forwarded-for contains a value that is not an IP address")
 
 // Client finds the client's address. Peer is who has connected, and lines are x-forwarded-for. Only what trusted proxies wrote counts, from the
 // end on: the first address from there that is not one of theirs.
-func Client(peer netip.Addr, lines []string, trusted func(netip.Addr) bool) (client netip.Addr, err error) {
+func ClientAddress(peer netip.Addr, lines []string, trusted func(netip.Addr) bool) (client netip.Addr, err error) {
 	client = peer
 	entries := strings.Split(strings.Join(lines, ","), ",")
 	for i := len(entries) - 1; i >= 0 && trusted(client); i-- {
@@ -166,7 +168,7 @@ func Client(peer netip.Addr, lines []string, trusted func(netip.Addr) bool) (cli
 		if text == "" && len(entries) == 1 {
 			return client, nil // no header
 		}
-		if client, err = address(text); err != nil {
+		if client, err = parseForwardedAddress(text); err != nil {
 			return netip.Addr{}, err
 		}
 	}
@@ -174,13 +176,13 @@ func Client(peer netip.Addr, lines []string, trusted func(netip.Addr) bool) (cli
 }
 
 // address reads an entry of x-forwarded-for, which some proxies write with a port.
-func address(text string) (netip.Addr, error) {
+func parseForwardedAddress(text string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		return a, nil // ::ffff:10.0.0.1 stays as it is: package authz knows both readings
 	}
 	a, err := netip.ParseAddrPort(text)
 	if err != nil {
-		return netip.Addr{}, ErrAddress
+		return netip.Addr{}, ErrInvalidForwardedFor
 	}
 	return a.Addr(), nil
 }

@@ -23,10 +23,10 @@ import (
 )
 
 // named is a block of Markdown with a file name after its language.
-var named = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
+var namedCodeBlock = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
 
 // module writes the files of the document into a new module, which takes ours from this folder.
-func module(t *testing.T) string {
+func createGuideModule(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
 	if err != nil {
@@ -42,19 +42,19 @@ func module(t *testing.T) string {
 	dir := t.TempDir()
 	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
-	write(t, dir, "go.mod", "module example.com/reader\n"+language)
-	write(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
-	files := named.FindAllStringSubmatch(read("docs/guides/enforce-policies-in-go.md"), -1)
+	writeFile(t, dir, "go.mod", "module example.com/reader\n"+language)
+	writeFile(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
+	files := namedCodeBlock.FindAllStringSubmatch(read("docs/guides/enforce-policies-in-go.md"), -1)
 	if len(files) < 8 {
 		t.Fatalf("%d files", len(files))
 	}
 	for _, f := range files {
-		write(t, dir, f[1], f[2])
+		writeFile(t, dir, f[1], f[2])
 	}
 	return dir
 }
 
-func write(t *testing.T, dir, name, text string) {
+func writeFile(t *testing.T, dir, name, text string) {
 	t.Helper()
 	if err := os.MkdirAll(filepath.Dir(filepath.Join(dir, name)), 0o700); err != nil {
 		t.Fatal(err)
@@ -64,7 +64,7 @@ func write(t *testing.T, dir, name, text string) {
 	}
 }
 
-func run(t *testing.T, dir string, args ...string) string {
+func runCommand(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	c := exec.Command(args[0], args[1:]...)
 	c.Dir, c.Env = dir, append(os.Environ(), "GOWORK=auto")
@@ -90,7 +90,7 @@ func freeAddress(t *testing.T) string {
 }
 
 // start runs a server until the test ends, and returns its address.
-func start(t *testing.T, dir, program string) string {
+func startServer(t *testing.T, dir, program string) string {
 	t.Helper()
 	address := freeAddress(t)
 	server := exec.Command(filepath.Join(dir, "bin", program), address)
@@ -106,7 +106,7 @@ func start(t *testing.T, dir, program string) string {
 			t.Log(log.String())
 		}
 	})
-	within(t, program+" listens", func() bool {
+	waitUntil(t, program+" listens", func() bool {
 		conn, err := net.Dial("tcp", address)
 		if err == nil {
 			_ = conn.Close()
@@ -116,16 +116,16 @@ func start(t *testing.T, dir, program string) string {
 	return address
 }
 
-func within(t *testing.T, what string, ok func() bool) {
+func waitUntil(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
+			t.Fatalf("not within a minute: %s", desc)
 		}
 	}
 }
 
-func ask(t *testing.T, method, address string) int {
+func responseStatus(t *testing.T, method, address string) int {
 	t.Helper()
 	request, err := http.NewRequestWithContext(context.Background(), method, "http://"+address+"/cart/1", nil)
 	if err != nil {
@@ -139,18 +139,18 @@ func ask(t *testing.T, method, address string) int {
 	return response.StatusCode
 }
 
-func TestPrograms(t *testing.T) {
-	dir := module(t)
-	run(t, dir, "go", "build", "-o", "bin/", "./middleware", "./interceptor", "./watcher", "./explain")
+func TestGuidePrograms(t *testing.T) {
+	dir := createGuideModule(t)
+	runCommand(t, dir, "go", "build", "-o", "bin/", "./middleware", "./interceptor", "./watcher", "./explain")
 
 	t.Run("middleware", func(t *testing.T) {
-		at := start(t, dir, "middleware")
-		if get, post := ask(t, "GET", at), ask(t, "POST", at); get != 200 || post != 403 {
+		at := startServer(t, dir, "middleware")
+		if get, post := responseStatus(t, "GET", at), responseStatus(t, "POST", at); get != 200 || post != 403 {
 			t.Errorf("GET %d, POST %d", get, post)
 		}
 	})
 	t.Run("interceptor", func(t *testing.T) {
-		conn, err := grpc.NewClient(start(t, dir, "interceptor"), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		conn, err := grpc.NewClient(startServer(t, dir, "interceptor"), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,20 +164,20 @@ func TestPrograms(t *testing.T) {
 		}
 	})
 	t.Run("watcher", func(t *testing.T) {
-		at := start(t, dir, "watcher")
-		if get, post := ask(t, "GET", at), ask(t, "POST", at); get != 204 || post != 403 {
+		at := startServer(t, dir, "watcher")
+		if get, post := responseStatus(t, "GET", at), responseStatus(t, "POST", at); get != 204 || post != 403 {
 			t.Errorf("GET %d, POST %d", get, post)
 		}
 		policy, err := os.ReadFile(filepath.Join(dir, "policies/cart.yaml"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		write(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
-		within(t, "the new policies hold", func() bool { return ask(t, "POST", at) == 204 })
-		write(t, dir, "policies/cart.yaml", string(policy))
+		writeFile(t, dir, "policies/cart.yaml", strings.Replace(string(policy), "[GET]", "[POST]", 1))
+		waitUntil(t, "the new policies hold", func() bool { return responseStatus(t, "POST", at) == 204 })
+		writeFile(t, dir, "policies/cart.yaml", string(policy))
 	})
 	t.Run("test", func(t *testing.T) {
-		if out := run(t, dir, "go", "test", "-v", "./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
+		if out := runCommand(t, dir, "go", "test", "-v", "./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
 			t.Error(out)
 		}
 	})
@@ -186,18 +186,18 @@ func TestPrograms(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := run(t, dir, filepath.Join(dir, "bin", "explain")); got != string(want) {
+		if got := runCommand(t, dir, filepath.Join(dir, "bin", "explain")); got != string(want) {
 			t.Errorf("got %s\nwant %s", got, want)
 		}
 	})
 }
 
 // Who imports authz gets neither gRPC nor net/http with it, and who guards HTTP no gRPC.
-func TestDependencies(t *testing.T) {
+func TestNoUnwantedDependencies(t *testing.T) {
 	for pkg, without := range map[string][]string{
 		"authz": {"google.golang.org/grpc", "net/http"}, "authz/policyfile": {"google.golang.org/grpc", "net/http"}, "authz/httpauthz": {"google.golang.org/grpc"},
 	} {
-		deps := "\n" + run(t, "../../..", "go", "list", "-deps", fmt.Sprintf("./%s", pkg))
+		deps := "\n" + runCommand(t, "../../..", "go", "list", "-deps", fmt.Sprintf("./%s", pkg))
 		for _, unwanted := range without {
 			if strings.Contains(deps, "\n"+unwanted+"\n") {
 				t.Errorf("%s imports %s", pkg, unwanted)

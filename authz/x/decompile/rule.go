@@ -15,31 +15,31 @@ import (
 )
 
 // item is one part of an and: one of several values, or none of them. By key, since it may be written in several ways.
-type item struct {
-	lists map[string][]string
-	not   bool
+type conjunct struct {
+	valuesByKey map[string][]string
+	negated     bool
 }
 
-func (i *item) equal(j *item) bool {
-	return i.not == j.not && maps.EqualFunc(i.lists, j.lists, slices.Equal)
+func (i *conjunct) equal(j *conjunct) bool {
+	return i.negated == j.negated && maps.EqualFunc(i.valuesByKey, j.valuesByKey, slices.Equal)
 }
 
 // slots are the fields of an operation or of a source by the key of the condition that asks the same, in istiod's order.
 var (
-	operationSlots = []string{keyHost, keyMethod, keyPath, keyPort}
-	sourceSlots    = []string{"source.principal", "request.auth.principal", "source.serviceAccount", "source.trustDomain", "source.namespace", "remote.ip", "source.ip"}
+	operationFieldKeys = []string{keyHost, keyMethod, keyPath, keyPort}
+	sourceFieldKeys    = []string{"source.principal", "request.auth.principal", "source.serviceAccount", "source.trustDomain", "source.namespace", "remote.ip", "source.ip"}
 )
 
 // rule reads a rule, without knowing yet whether the same RBAC would be made of it.
-func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
-	var tos, froms [][]item
+func decompileRule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
+	var tos, froms [][]conjunct
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
 			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
-		var all []item
+		var all []conjunct
 		for j, part := range permission.GetAndRules().GetRules() {
-			it, any, err := permissionItem(part)
+			it, any, err := parsePermission(part)
 			if err != nil {
 				return nil, fmt.Errorf("permissions[%d].and_rules.rules[%d]: %w", i, j, err)
 			}
@@ -53,9 +53,9 @@ func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		if principal.GetAndIds() == nil {
 			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
-		var all []item
+		var all []conjunct
 		for j, part := range principal.GetAndIds().GetIds() {
-			it, any, err := principalItem(part)
+			it, any, err := parsePrincipal(part)
 			if err != nil {
 				return nil, fmt.Errorf("principals[%d].and_ids.ids[%d]: %w", i, j, err)
 			}
@@ -66,19 +66,19 @@ func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 		froms = append(froms, all)
 	}
 	out := &securityv1beta1.Rule{}
-	to, when, err := place(tos, operationSlots)
+	to, when, err := splitFieldsAndConditions(tos, operationFieldKeys)
 	if err != nil {
 		return nil, fmt.Errorf("permissions: %w", err)
 	}
-	from, more, err := place(froms, sourceSlots)
+	from, more, err := splitFieldsAndConditions(froms, sourceFieldKeys)
 	if err != nil {
 		return nil, fmt.Errorf("principals: %w", err)
 	}
 	for _, fields := range to {
-		out.To = append(out.To, &securityv1beta1.Rule_To{Operation: operation(fields)})
+		out.To = append(out.To, &securityv1beta1.Rule_To{Operation: buildOperation(fields)})
 	}
 	for _, fields := range from {
-		out.From = append(out.From, &securityv1beta1.Rule_From{Source: source(fields)})
+		out.From = append(out.From, &securityv1beta1.Rule_From{Source: buildSource(fields)})
 	}
 	for _, it := range slices.Concat(when, more) {
 		out.When = appendCondition(out.When, &it)
@@ -86,10 +86,10 @@ func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	return out, nil
 }
 
-func permissionItem(p *rbacv3.Permission) (item, bool, error) {
+func parsePermission(p *rbacv3.Permission) (conjunct, bool, error) {
 	not := false
 	if p.GetAny() {
-		return item{}, true, nil
+		return conjunct{}, true, nil
 	}
 	if n := p.GetNotRule(); n != nil {
 		p, not = n, true
@@ -98,32 +98,32 @@ func permissionItem(p *rbacv3.Permission) (item, bool, error) {
 	if or := p.GetOrRules(); or != nil {
 		rules = or.GetRules()
 	}
-	var all []values
+	var all []valueByKey
 	for _, part := range rules {
 		if many := part.GetMetadata().GetValue().GetOrMatch(); many != nil && len(rules) == 1 { // of experimental.envoy.filters
 			m := part.GetMetadata()
 			path := metadataPath(m)
 			for _, v := range many.GetValueMatchers() {
-				value, ok := filterValue(v)
-				all = append(all, one("experimental."+m.GetFilter()+"["+path[0]+"]", value, ok && len(path) == 1 && !m.GetInvert()))
+				value, ok := metadataValuePattern(v)
+				all = append(all, singleValue("experimental."+m.GetFilter()+"["+path[0]+"]", value, ok && len(path) == 1 && !m.GetInvert()))
 			}
 			continue
 		}
 		all = append(all, permissionValues(part))
 	}
-	return common(all, not)
+	return mergeValues(all, not)
 }
 
-func principalItem(p *rbacv3.Principal) (item, bool, error) {
+func parsePrincipal(p *rbacv3.Principal) (conjunct, bool, error) {
 	not := false
 	if p.GetAny() {
-		return item{}, true, nil
+		return conjunct{}, true, nil
 	}
 	if n := p.GetNotId(); n != nil {
 		p, not = n, true
 	}
 	if m := p.GetFilterState(); m.GetKey() == authz.PeerDirectRemoteIP && m.GetAddressMatch() != nil {
-		it, err := peerAddressItem(m.GetAddressMatch(), not)
+		it, err := parsePeerAddress(m.GetAddressMatch(), not)
 		return it, false, err
 	}
 	ids := []*rbacv3.Principal{p} // one for all values stands alone
@@ -135,31 +135,31 @@ func principalItem(p *rbacv3.Principal) (item, bool, error) {
 	}
 	if len(ids) == 1 && ids[0].GetMetadata() != nil {
 		if key, list := claimValues(ids[0].GetMetadata()); key != "" {
-			return item{map[string][]string{key: list}, not}, false, nil
+			return conjunct{map[string][]string{key: list}, not}, false, nil
 		}
 	}
-	var all []values
+	var all []valueByKey
 	for _, part := range ids {
 		all = append(all, principalValues(part))
 	}
-	return common(all, not)
+	return mergeValues(all, not)
 }
 
 // peerAddressItem reads a test of the tunnel's client, which is one matcher for all ranges: as it is in ALLOW policies, and the
 // opposite of its opposite in others.
-func peerAddressItem(m *matcherv3.AddressMatcher, not bool) (item, error) {
-	var all []values
+func parsePeerAddress(m *matcherv3.AddressMatcher, not bool) (conjunct, error) {
+	var all []valueByKey
 	for _, r := range m.GetRanges() {
-		value, ok := cidrNotation(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
-		all = append(all, one("source.ip", value, ok))
+		value, ok := formatCIDR(&corev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()})
+		all = append(all, singleValue("source.ip", value, ok))
 	}
-	it, _, err := common(all, not != m.GetInvertMatch())
+	it, _, err := mergeValues(all, not != m.GetInvertMatch())
 	return it, err
 }
 
 // common makes an item of values that have a key in common.
-func common(all []values, not bool) (item, bool, error) {
-	out := item{map[string][]string{}, not}
+func mergeValues(all []valueByKey, not bool) (conjunct, bool, error) {
+	out := conjunct{map[string][]string{}, not}
 	if len(all) > 0 {
 		for key := range all[0] {
 			var list []string
@@ -169,11 +169,11 @@ func common(all []values, not bool) (item, bool, error) {
 				}
 			}
 			if len(list) == len(all) {
-				out.lists[key] = list
+				out.valuesByKey[key] = list
 			}
 		}
 	}
-	if len(out.lists) == 0 {
+	if len(out.valuesByKey) == 0 {
 		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
@@ -182,7 +182,7 @@ func common(all []values, not bool) (item, bool, error) {
 // place tells what of the alternatives was written in `to` or `from`, and what in `when`: conditions are appended to every
 // alternative. The fewest conditions are taken that leave the rest in the order of the slots. No alternatives are returned
 // for a rule without `to` or `from`.
-func place(alternatives [][]item, slots []string) (fields []map[string]item, when []item, err error) {
+func splitFieldsAndConditions(alternatives [][]conjunct, slots []string) (fields []map[string]conjunct, when []conjunct, err error) {
 	if len(alternatives) == 0 {
 		return nil, nil, errors.New("none")
 	}
@@ -195,15 +195,15 @@ func place(alternatives [][]item, slots []string) (fields []map[string]item, whe
 		shared = n
 	}
 	for n := 0; n <= shared; n++ {
-		fields, ok := []map[string]item{}, true
+		fields, ok := []map[string]conjunct{}, true
 		for _, a := range alternatives {
-			f, fits := fill(a[:len(a)-n], slots)
+			f, fits := assignToFields(a[:len(a)-n], slots)
 			ok = ok && fits && (len(f) > 0 || len(alternatives) == 1)
 			fields = append(fields, f)
 		}
 		first := alternatives[0]
 		when = first[len(first)-n:]
-		if !ok || slices.ContainsFunc(when, func(i item) bool { return conditionKey(&i) == "" }) {
+		if !ok || slices.ContainsFunc(when, func(i conjunct) bool { return conditionKey(&i) == "" }) {
 			continue
 		}
 		if len(fields) == 1 && len(fields[0]) == 0 {
@@ -215,14 +215,14 @@ func place(alternatives [][]item, slots []string) (fields []map[string]item, whe
 }
 
 // fill puts items into slots, in order. Keys of the result are slots, with "not " before those of what must not be.
-func fill(items []item, slots []string) (map[string]item, bool) {
-	out, at := map[string]item{}, 0
+func assignToFields(items []conjunct, slots []string) (map[string]conjunct, bool) {
+	out, at := map[string]conjunct{}, 0
 	for _, it := range items {
 		found := false
 		for ; at < 2*len(slots) && !found; at++ {
 			slot := slots[at/2]
-			if _, ok := it.lists[slot]; ok && it.not == (at%2 == 1) {
-				if it.not {
+			if _, ok := it.valuesByKey[slot]; ok && it.negated == (at%2 == 1) {
+				if it.negated {
 					slot = "not " + slot
 				}
 				out[slot], found = it, true
@@ -236,8 +236,8 @@ func fill(items []item, slots []string) (map[string]item, bool) {
 }
 
 // conditionKey is the key under which an item can be a condition, "" if it cannot.
-func conditionKey(it *item) string {
-	for _, key := range slices.Sorted(maps.Keys(it.lists)) {
+func conditionKey(it *conjunct) string {
+	for _, key := range slices.Sorted(maps.Keys(it.valuesByKey)) {
 		if key != keyHost && key != keyMethod && key != keyPath {
 			return key
 		}
@@ -246,31 +246,31 @@ func conditionKey(it *item) string {
 }
 
 // appendCondition adds a condition, or to the one before it if that has the same key and lacks this side.
-func appendCondition(list []*securityv1beta1.Condition, it *item) []*securityv1beta1.Condition {
+func appendCondition(list []*securityv1beta1.Condition, it *conjunct) []*securityv1beta1.Condition {
 	key := conditionKey(it)
-	if n := len(list); n > 0 && it.not && list[n-1].Key == key && list[n-1].NotValues == nil {
-		list[n-1].NotValues = it.lists[key]
+	if n := len(list); n > 0 && it.negated && list[n-1].Key == key && list[n-1].NotValues == nil {
+		list[n-1].NotValues = it.valuesByKey[key]
 		return list
 	}
-	c := &securityv1beta1.Condition{Key: key, Values: it.lists[key]}
-	if it.not {
+	c := &securityv1beta1.Condition{Key: key, Values: it.valuesByKey[key]}
+	if it.negated {
 		c.Values, c.NotValues = nil, c.Values
 	}
 	return append(list, c)
 }
 
-func operation(f map[string]item) *securityv1beta1.Operation {
-	get := func(slot string) []string { return f[slot].lists[slot] }
-	not := func(slot string) []string { return f["not "+slot].lists[slot] }
+func buildOperation(f map[string]conjunct) *securityv1beta1.Operation {
+	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
 	return &securityv1beta1.Operation{
 		Hosts: get(keyHost), NotHosts: not(keyHost), Methods: get(keyMethod), NotMethods: not(keyMethod),
 		Paths: get(keyPath), NotPaths: not(keyPath), Ports: get(keyPort), NotPorts: not(keyPort),
 	}
 }
 
-func source(f map[string]item) *securityv1beta1.Source {
-	get := func(slot string) []string { return f[slot].lists[slot] }
-	not := func(slot string) []string { return f["not "+slot].lists[slot] }
+func buildSource(f map[string]conjunct) *securityv1beta1.Source {
+	get := func(slot string) []string { return f[slot].valuesByKey[slot] }
+	not := func(slot string) []string { return f["not "+slot].valuesByKey[slot] }
 	return &securityv1beta1.Source{
 		Principals: get("source.principal"), NotPrincipals: not("source.principal"),
 		RequestPrincipals: get("request.auth.principal"), NotRequestPrincipals: not("request.auth.principal"),

@@ -25,46 +25,46 @@ import (
 
 // Alternative is one from and one to entry of a rule with the rule's conditions.
 type Alternative struct {
-	Policy   int // index of the policy
-	Rule     int // index into spec.rules
-	From, To int // index of the entries; -1 where the rule has none
-	Tests    []Test
+	PolicyIndex        int // index of the policy
+	RuleIndex          int // index into spec.rules
+	FromIndex, ToIndex int // index of the entries; -1 where the rule has none
+	Constraints        []Constraint
 
 	policy *istio.Policy
 	rule   *securityv1beta1.Rule // of this alternative alone
 }
 
 // Test is what an alternative asks of one attribute: one of Values if there are any, and none of Not.
-type Test struct {
+type Constraint struct {
 	// Name is the API's: the field of a source or operation in its positive form (principals), or the key of a condition.
 	Name string
 	// Dimension is the attribute of a request that the test is about.
 	Dimension Dimension
 	// Field and NotField lead to Values and Not in the policy: spec.rules[0].from[0].source.principals.
-	Field, NotField string
-	Values, Not     []string
+	Field, NotField   string
+	Values, NotValues []string
 	// HTTP says that a TCP connection does not have the attribute.
-	HTTP bool
+	HTTPOnly bool
 }
 
 // Of takes policies apart, in their order. A policy without rules has no alternative.
-func Of(policies []istio.Policy) []Alternative {
+func Expand(policies []istio.Policy) []Alternative {
 	var out []Alternative
 	for i := range policies {
 		for j, rule := range policies[i].Spec.GetRules() {
-			for _, from := range entries(len(rule.GetFrom())) {
-				for _, to := range entries(len(rule.GetTo())) {
-					a := Alternative{Policy: i, Rule: j, From: from, To: to, policy: &policies[i], rule: &securityv1beta1.Rule{When: rule.GetWhen()}}
+			for _, from := range entryIndexes(len(rule.GetFrom())) {
+				for _, to := range entryIndexes(len(rule.GetTo())) {
+					a := Alternative{PolicyIndex: i, RuleIndex: j, FromIndex: from, ToIndex: to, policy: &policies[i], rule: &securityv1beta1.Rule{When: rule.GetWhen()}}
 					at := fmt.Sprintf("spec.rules[%d]", j)
 					if from >= 0 {
 						a.rule.From = rule.GetFrom()[from : from+1]
-						a.Tests = append(a.Tests, SourceTests(fmt.Sprintf("%s.from[%d].source", at, from), rule.GetFrom()[from].GetSource())...)
+						a.Constraints = append(a.Constraints, SourceConstraints(fmt.Sprintf("%s.from[%d].source", at, from), rule.GetFrom()[from].GetSource())...)
 					}
 					if to >= 0 {
 						a.rule.To = rule.GetTo()[to : to+1]
-						a.Tests = append(a.Tests, OperationTests(fmt.Sprintf("%s.to[%d].operation", at, to), rule.GetTo()[to].GetOperation())...)
+						a.Constraints = append(a.Constraints, OperationConstraints(fmt.Sprintf("%s.to[%d].operation", at, to), rule.GetTo()[to].GetOperation())...)
 					}
-					a.Tests = append(a.Tests, ConditionTests(at, rule.GetWhen())...)
+					a.Constraints = append(a.Constraints, ConditionConstraints(at, rule.GetWhen())...)
 					out = append(out, a)
 				}
 			}
@@ -74,7 +74,7 @@ func Of(policies []istio.Policy) []Alternative {
 }
 
 // entries are the indexes of a list, or -1 for one that is empty.
-func entries(n int) []int {
+func entryIndexes(n int) []int {
 	if n == 0 {
 		return []int{-1}
 	}
@@ -91,21 +91,21 @@ func (a *Alternative) Action() securityv1beta1.AuthorizationPolicy_Action {
 }
 
 // Object is the policy.
-func (a *Alternative) Object() *istio.Policy { return a.policy }
+func (a *Alternative) Policy() *istio.Policy { return a.policy }
 
 // Where says which part of which policy it is: shop/readers rules[0] from[1] to[0].
-func (a *Alternative) Where() string {
-	return a.policy.Namespace + "/" + a.policy.Name + " " + a.Part()
+func (a *Alternative) Location() string {
+	return a.policy.Namespace + "/" + a.policy.Name + " " + a.LocationInPolicy()
 }
 
 // Part is Where without the policy.
-func (a *Alternative) Part() string {
-	s := fmt.Sprintf("rules[%d]", a.Rule)
-	if a.From >= 0 {
-		s += fmt.Sprintf(" from[%d]", a.From)
+func (a *Alternative) LocationInPolicy() string {
+	s := fmt.Sprintf("rules[%d]", a.RuleIndex)
+	if a.FromIndex >= 0 {
+		s += fmt.Sprintf(" from[%d]", a.FromIndex)
 	}
-	if a.To >= 0 {
-		s += fmt.Sprintf(" to[%d]", a.To)
+	if a.ToIndex >= 0 {
+		s += fmt.Sprintf(" to[%d]", a.ToIndex)
 	}
 	return s
 }
@@ -114,8 +114,8 @@ func (a *Alternative) Part() string {
 func (a *Alternative) Key() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\x00%s", a.Action(), a.policy.Namespace)
-	for _, t := range a.Tests {
-		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.Not)
+	for _, t := range a.Constraints {
+		fmt.Fprintf(&b, "\x00%s %q not %q", t.Name, t.Values, t.NotValues)
 	}
 	return b.String()
 }
@@ -123,7 +123,7 @@ func (a *Alternative) Key() string {
 // Dimensions lists what the alternative asks about, once each.
 func (a *Alternative) Dimensions() []Dimension {
 	var out []Dimension
-	for _, t := range a.Tests {
+	for _, t := range a.Constraints {
 		if !slices.Contains(out, t.Dimension) {
 			out = append(out, t.Dimension)
 		}
@@ -139,17 +139,17 @@ func (m Matcher) Match(r *authz.Request) bool { return m.set.Decide(r).Policy !=
 
 // Matcher compiles the alternative alone, as its policy's action reads attributes that are not certain.
 func (a *Alternative) Matcher(t istio.Target) (Matcher, error) {
-	return matcher(a.policy.Namespace, a.rule, a.Action(), t)
+	return compileRule(a.policy.Namespace, a.rule, a.Action(), t)
 }
 
 // matcher compiles a rule as the only one of a policy that applies to the target. Every action but ALLOW matches as DENY does.
-func matcher(namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target) (Matcher, error) {
+func compileRule(namespace string, rule *securityv1beta1.Rule, action securityv1beta1.AuthorizationPolicy_Action, t istio.Target) (Matcher, error) {
 	const name = "alternative"
 	if action != securityv1beta1.AuthorizationPolicy_ALLOW {
 		action = securityv1beta1.AuthorizationPolicy_DENY
 	}
 	only := istio.Policy{Namespace: namespace, Name: name, Spec: &securityv1beta1.AuthorizationPolicy{
-		TargetRefs: targetService(name), Action: action, Rules: []*securityv1beta1.Rule{rule},
+		TargetRefs: serviceTargetRefs(name), Action: action, Rules: []*securityv1beta1.Rule{rule},
 	}}
 	t.Objects = []istio.Object{{Kind: "Service", Namespace: namespace, Name: name}}
 	rules, err := istio.Compile([]istio.Policy{only}, t)

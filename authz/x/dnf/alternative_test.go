@@ -24,10 +24,10 @@ func ExampleOf() {
 			When: []*securityv1beta1.Condition{{Key: "request.headers[X-Team]", Values: []string{"a"}}},
 		}},
 	}}}
-	for _, a := range dnf.Of(policies) {
-		fmt.Println(a.Where())
-		for _, t := range a.Tests {
-			fmt.Printf("  %v: %v, not %v (%s)\n", t.Dimension, t.Values, t.Not, t.Field)
+	for _, a := range dnf.Expand(policies) {
+		fmt.Println(a.Location())
+		for _, t := range a.Constraints {
+			fmt.Printf("  %v: %v, not %v (%s)\n", t.Dimension, t.Values, t.NotValues, t.Field)
 		}
 	}
 	// Output:
@@ -43,7 +43,7 @@ func ExampleOf() {
 }
 
 // Whichever way an attribute is written, it is one dimension.
-func TestDimensions(t *testing.T) {
+func TestDimensionOfConditionKeys(t *testing.T) {
 	for key, want := range map[string]string{
 		"source.principal": "source", "source.namespace": "source", "source.serviceAccount": "source", "source.trustDomain": "source",
 		"source.ip": "source IP", "remote.ip": "remote IP", "destination.ip": "destination IP", "destination.port": "port", "connection.sni": "server name",
@@ -59,7 +59,7 @@ func TestDimensions(t *testing.T) {
 }
 
 // A matcher reads what is uncertain as its policy does: a client without a known address matches a DENY of addresses, and no ALLOW.
-func TestMatcher(t *testing.T) {
+func TestUnknownAddressMatchesOnlyDeny(t *testing.T) {
 	spec := &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{{
 		From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{IpBlocks: []string{"10.0.0.0/8"}}}},
 	}}}
@@ -69,7 +69,7 @@ func TestMatcher(t *testing.T) {
 	}
 	for action, want := range map[securityv1beta1.AuthorizationPolicy_Action]bool{securityv1beta1.AuthorizationPolicy_ALLOW: false, securityv1beta1.AuthorizationPolicy_DENY: true} {
 		spec.Action = action
-		all := dnf.Of([]istio.Policy{{Namespace: "shop", Name: "p", Spec: spec}})
+		all := dnf.Expand([]istio.Policy{{Namespace: "shop", Name: "p", Spec: spec}})
 		m, err := all[0].Matcher(istio.Target{})
 		if err != nil || m.Match(r) != want {
 			t.Errorf("%v: %v, %v", action, m.Match(r), err)

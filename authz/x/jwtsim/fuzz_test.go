@@ -14,7 +14,7 @@ func FuzzToken(f *testing.F) {
 	for _, s := range []string{`{"iss":"a","sub":"b","aud":["c"],"exp":1,"scope":"a b"}`, `{"exp":1e400}`, `{"exp":-1e300,"nbf":"x"}`, `[]`, `null`, `{} {}`, `{"aud":{}}`} {
 		f.Add(s)
 	}
-	rules := []jwtsim.Rule{{From: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"}, Lists: []string{"roles"}}}
+	rules := []jwtsim.Rule{{Origin: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"}, SpaceDelimitedClaims: []string{"roles"}}}
 	head := "eyJ" + base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))[3:]
 	f.Fuzz(func(t *testing.T, payload string) {
 		tok, err := jwtsim.Read(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")
@@ -22,10 +22,10 @@ func FuzzToken(f *testing.F) {
 			t.Fatal(err)
 		}
 		for _, known := range [][]jwtsim.Rule{nil, rules} {
-			claims, status, why := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
-			refused := status == http.StatusUnauthorized || status == http.StatusForbidden
-			if refused == (claims != nil) || refused == (why == "") || !refused && status != 0 {
-				t.Errorf("%q: %v %d %q", payload, claims, status, why)
+			claims, status, reason := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
+			rejected := status == http.StatusUnauthorized || status == http.StatusForbidden
+			if rejected == (claims != nil) || rejected == (reason == "") || !rejected && status != 0 {
+				t.Errorf("%q: %v %d %q", payload, claims, status, reason)
 			}
 		}
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 // BenchmarkThousand looks at a thousand policies of one target.
-func BenchmarkThousand(b *testing.B) {
+func BenchmarkCheckThousandPolicies(b *testing.B) {
 	var text strings.Builder
 	for i := range 1000 {
 		fmt.Fprintf(&text, `---

@@ -36,7 +36,7 @@ func (e *Edit) String() string {
 		return "remove it"
 	}
 	if !strings.HasSuffix(e.Field, "]") {
-		return "add " + quoted(e.Values)
+		return "add " + quoteList(e.Values)
 	}
 	return "replace with " + strings.Join(e.Values, " and ")
 }
@@ -44,47 +44,47 @@ func (e *Edit) String() string {
 func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e.Field, ".") == 1 }
 
 // offered is an edit that may become the fix of a finding.
-type offered struct {
-	finding int // index
-	policy  *policy
+type proposedEdit struct {
+	findingIndex int // index
+	policy       *policy
 	Edit
 }
 
 // maxTried bounds the fixes that are tried, at a millisecond each: nobody reads more. The findings after them have hints.
-const maxTried = 2000
+const maxVerifiedFixes = 2000
 
 // offer proposes an edit for the finding that was reported last, if it was.
-func (l *linter) offer(reported bool, p *policy, field string, values ...string) {
-	if reported && !l.trying {
-		l.offers = append(l.offers, offered{len(l.findings) - 1, p, Edit{field, values}})
+func (l *linter) proposeEdit(reported bool, p *policy, field string, values ...string) {
+	if reported && !l.verifyingFix {
+		l.proposedEdits = append(l.proposedEdits, proposedEdit{len(l.findings) - 1, p, Edit{field, values}})
 	}
 }
 
 // fixes tries what was proposed.
-func (l *linter) fixes() {
+func (l *linter) verifyFixes() {
 	type place struct {
 		p    *policy
 		rule int
 	}
 	was := map[place]map[string]int{}
-	for i := range l.offers[:min(len(l.offers), maxTried)] {
-		o := &l.offers[i]
-		rule, ok := ruleOf(o.Field)
+	for i := range l.proposedEdits[:min(len(l.proposedEdits), maxVerifiedFixes)] {
+		o := &l.proposedEdits[i]
+		rule, ok := parseRuleIndex(o.Field)
 		if !ok {
 			continue
 		}
-		f := &l.findings[o.finding]
+		f := &l.findings[o.findingIndex]
 		if o.removesRule() {
-			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.allows()) && l.changesNothing(o, rule)
+			ok = (len(o.policy.Spec.GetRules()) > 1 || o.policy.isAllow()) && l.isRuleRedundant(o, rule)
 		} else {
 			at := place{o.policy, rule}
-			before := onlyRule(o.policy.Spec, rule)
+			before := isolateRule(o.policy.Spec, rule)
 			if was[at] == nil {
-				was[at] = l.alone(o.policy, before)
+				was[at] = l.countFindingsInIsolation(o.policy, before)
 			}
 			lone := Edit{strings.Replace(o.Field, strconv.Itoa(rule), "0", 1), o.Values}
 			after := lone.apply(before)
-			ok = after != nil && cures(f.Rule, was[at], l.alone(o.policy, after)) && l.onlyThat(o, before, after)
+			ok = after != nil && resolvesFinding(f.Rule, was[at], l.countFindingsInIsolation(o.policy, after)) && l.changesOnlyEditedValue(o, before, after)
 		}
 		if ok {
 			f.Fix, f.Hint, f.Edit = o.String(), "", &o.Edit
@@ -93,7 +93,7 @@ func (l *linter) fixes() {
 }
 
 // cures compares the findings of a policy by rule before and after an edit.
-func cures(rule string, before, after map[string]int) bool {
+func resolvesFinding(rule string, before, after map[string]int) bool {
 	for other, n := range after {
 		if n > before[other] {
 			return false
@@ -103,21 +103,21 @@ func cures(rule string, before, after map[string]int) bool {
 }
 
 // alone counts what is found of a policy by itself, by rule. Notes do not count, but for the rules whose findings are notes.
-func (l *linter) alone(p *policy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
+func (l *linter) countFindingsInIsolation(p *policy, spec *securityv1beta1.AuthorizationPolicy) map[string]int {
 	object, as := *p.Policy, *p
 	object.Spec = spec
-	as.Policy, as.failed = &object, false
-	as.alternatives = dnf.Of([]istio.Policy{object.Policy})
+	as.Policy, as.hasError = &object, false
+	as.alternatives = dnf.Expand([]istio.Policy{object.Policy})
 	one := *l
-	one.trying, one.places = true, nil
-	one.policies, one.findings, one.has = []*policy{&as}, nil, map[string]bool{}
-	one.values()
-	one.structure()
-	one.services(&as)
-	if e := l.enforced(&object.Policy); l.enforced != nil {
-		one.foreignDomain(&as, &e)
+	one.verifyingFix, one.findingObjects = true, nil
+	one.policies, one.findings, one.reportedRules = []*policy{&as}, nil, map[string]bool{}
+	one.checkValues()
+	one.checkStructure()
+	one.checkServices(&as)
+	if e := l.enforcementOf(&object.Policy); l.enforcementOf != nil {
+		one.checkZtunnelTrustDomain(&as, &e)
 	}
-	one.invalid()
+	one.checkValidity()
 	out := map[string]int{}
 	for _, f := range one.findings {
 		if f.Severity != Info || f.Rule == "duplicate-value" {
@@ -129,10 +129,10 @@ func (l *linter) alone(p *policy, spec *securityv1beta1.AuthorizationPolicy) map
 
 // onlyThat asks the evaluator about the rule before and after: what is decided otherwise has to have the value that was corrected, and if a value or a rule was
 // taken away, nothing may be.
-func (l *linter) onlyThat(o *offered, before, after *securityv1beta1.AuthorizationPolicy) bool {
+func (l *linter) changesOnlyEditedValue(o *proposedEdit, before, after *securityv1beta1.AuthorizationPolicy) bool {
 	if len(o.Values) > 0 && strings.HasSuffix(o.Field, "]") { // what else is wrong beside the value does not count
 		lone := Edit{o.Field, o.Values}
-		before, lone.Field = onlyValue(o.policy.Spec, o.Field)
+		before, lone.Field = isolateValue(o.policy.Spec, o.Field)
 		after = lone.apply(before)
 	}
 	target := l.target()
@@ -142,11 +142,11 @@ func (l *linter) onlyThat(o *offered, before, after *securityv1beta1.Authorizati
 	var both []istio.Policy
 	for i, s := range []*securityv1beta1.AuthorizationPolicy{before, after} {
 		p := o.policy.Policy.Policy
-		p.Spec = forService(s, object.Name)
-		chain, err := chainOf(p, target)
+		p.Spec = retargetToService(s, object.Name)
+		chain, err := compileChain(p, target)
 		if err != nil && i == 0 { // istiod refuses it, so that nobody was enforcing it
-			p.Spec = forService(&securityv1beta1.AuthorizationPolicy{Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: []*securityv1beta1.Rule{nobody}}, object.Name)
-			chain, err = chainOf(p, target)
+			p.Spec = retargetToService(&securityv1beta1.AuthorizationPolicy{Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: []*securityv1beta1.Rule{neverMatchingRule}}, object.Name)
+			chain, err = compileChain(p, target)
 		}
 		if err != nil {
 			return false
@@ -157,12 +157,12 @@ func (l *linter) onlyThat(o *offered, before, after *securityv1beta1.Authorizati
 	if !ok {
 		return false
 	}
-	found, err := witness.Of(both, witness.Options{Target: target, Paths: l.paths, Limit: fewHints * 5})
+	found, err := witness.Generate(both, witness.Options{Target: target, PathOptions: l.pathOptions, Limit: quickSampleSize * 5})
 	if err != nil {
 		return false
 	}
 	for i := range found.Queries {
-		r, err := found.Queries[i].Request(l.paths)
+		r, err := found.Queries[i].Request(l.pathOptions)
 		if err != nil {
 			continue
 		}
@@ -173,7 +173,7 @@ func (l *linter) onlyThat(o *offered, before, after *securityv1beta1.Authorizati
 	return true
 }
 
-func chainOf(p istio.Policy, t istio.Target) (authz.Chain, error) {
+func compileChain(p istio.Policy, t istio.Target) (authz.Chain, error) {
 	rules, err := istio.Compile([]istio.Policy{p}, t)
 	if err != nil {
 		return nil, err
@@ -182,29 +182,29 @@ func chainOf(p istio.Policy, t istio.Target) (authz.Chain, error) {
 }
 
 // nobody is a rule that matches no request.
-var nobody = &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}}}}
+var neverMatchingRule = &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{Source: &securityv1beta1.Source{Principals: []string{"nobody.invalid/ns/nobody/sa/nobody"}}}}}
 
 // changesNothing asks whether a rule makes any difference beside the policies that count with its own.
-func (l *linter) changesNothing(o *offered, rule int) bool {
-	members := l.companyOf(o.policy)
+func (l *linter) isRuleRedundant(o *proposedEdit, rule int) bool {
+	members := l.peerPolicies(o.policy)
 	if members == nil {
 		return false
 	}
-	c := l.company(members, fewHints*5)
+	c := l.sampleRequests(members, quickSampleSize*5)
 	if c == nil {
 		return false
 	}
-	matters, _ := c.difference(o.policy, rule, func(*policy, int) bool { return false })
+	matters, _ := c.findExclusiveMatch(o.policy, rule, func(*policy, int) bool { return false })
 	return !matters
 }
 
 // valueMatchers ask for the value that is corrected, and for what stands in its place.
-func (l *linter) valueMatchers(o *offered) (old, corrected dnf.Matcher, ok bool) {
+func (l *linter) valueMatchers(o *proposedEdit) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutIndex(o.Field)
-	for _, t := range l.tests(o.policy) {
+	for _, t := range l.constraints(o.policy) {
 		values := t.Values
 		if t.NotField == list {
-			values = t.Not
+			values = t.NotValues
 		} else if t.Field != list {
 			continue
 		}
@@ -213,24 +213,24 @@ func (l *linter) valueMatchers(o *offered) (old, corrected dnf.Matcher, ok bool)
 		}
 		var err error
 		with := o.Values
-		if t.Values, t.Not = values[at:at+1], nil; o.Field == list {
+		if t.Values, t.NotValues = values[at:at+1], nil; o.Field == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
-		if old, err = dnf.Compile([]dnf.Test{t}, o.policy.Namespace, l.target()); err != nil {
+		if old, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target()); err != nil {
 			old = dnf.Matcher{} // istiod refuses it
 		}
 		if len(with) == 0 {
 			return old, old, true // nothing may change
 		}
 		t.Values = with
-		corrected, err = dnf.Compile([]dnf.Test{t}, o.policy.Namespace, l.target())
+		corrected, err = dnf.Compile([]dnf.Constraint{t}, o.policy.Namespace, l.target())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false
 }
 
 // forService makes a policy one for a Service, where everything that it says is enforced.
-func forService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
+func retargetToService(s *securityv1beta1.AuthorizationPolicy, name string) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules(), TargetRefs: serviceRefs(name)}
 }
 
@@ -239,7 +239,7 @@ func serviceRefs(name string) []*typev1beta1.PolicyTargetReference {
 }
 
 // ruleOf reads the index of the rule in which a field is.
-func ruleOf(field string) (int, bool) {
+func parseRuleIndex(field string) (int, bool) {
 	rest, ok := strings.CutPrefix(field, "spec.rules[")
 	text, _, closed := strings.Cut(rest, "]")
 	i, err := strconv.Atoi(text)
@@ -247,14 +247,14 @@ func ruleOf(field string) (int, bool) {
 }
 
 // onlyRule leaves one rule of a policy.
-func onlyRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
+func isolateRule(s *securityv1beta1.AuthorizationPolicy, i int) *securityv1beta1.AuthorizationPolicy {
 	return &securityv1beta1.AuthorizationPolicy{
 		Selector: s.GetSelector(), TargetRefs: s.GetTargetRefs(), TargetRef: s.GetTargetRef(), Action: s.GetAction(), ActionDetail: s.GetActionDetail(), Rules: s.GetRules()[i : i+1],
 	}
 }
 
 // onlyValue leaves of each list on the way to a value the one entry, and returns where the value then is.
-func onlyValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
+func isolateValue(s *securityv1beta1.AuthorizationPolicy, field string) (*securityv1beta1.AuthorizationPolicy, string) {
 	out := proto.CloneOf(s)
 	m := out.ProtoReflect()
 	steps := strings.Split(strings.TrimPrefix(field, "spec."), ".")

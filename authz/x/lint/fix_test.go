@@ -21,7 +21,7 @@ import (
 
 // Each fix that lint offers anywhere in these tests is made in the file, as a person would. Then the finding is gone, nothing else is found, and a comparison of
 // both files finds no verdict that has changed but by the policy that was mended. For a value or a rule that was not needed it finds none at all.
-func TestFixes(t *testing.T) {
+func TestFixesResolveFindings(t *testing.T) {
 	files, err := filepath.Glob("testdata/*/*.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -34,15 +34,15 @@ func TestFixes(t *testing.T) {
 		}
 		_, sections := fixture.Parse(string(raw))
 		text := sections["bad"] + sections["policies"]
-		found := check(t, "bad.yaml", text)
+		found := lintManifest(t, "bad.yaml", text)
 		for _, f := range found {
 			if f.Fix == "" {
 				continue
 			}
 			made[f.Rule]++
-			fixed := fixedText(t, text, f)
-			after := check(t, "bad.yaml", fixed)
-			if like(after, f) >= like(found, f) {
+			fixed := applyEditToYAML(t, text, f)
+			after := lintManifest(t, "bad.yaml", fixed)
+			if countSimilarFindings(after, f) >= countSimilarFindings(found, f) {
 				t.Errorf("%s: the fix %q does not help against\n%v", file, f.Fix, f)
 			}
 			for _, g := range after {
@@ -50,10 +50,10 @@ func TestFixes(t *testing.T) {
 					t.Errorf("%s: after the fix %q of\n%v\nthere is\n%v", file, f.Fix, f, g)
 				}
 			}
-			changes := changed(t, text, fixed)
+			changes := diffDecisions(t, text, fixed)
 			name := strings.TrimPrefix(f.Object, "AuthorizationPolicy ")
 			for _, c := range changes {
-				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.By+c.After.By, name) && !strings.Contains(c.Before.By+c.After.By, "no ALLOW policy") {
+				if strings.HasPrefix(f.Fix, "remove") || !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, name) && !strings.Contains(c.Before.DecidedBy+c.After.DecidedBy, "no ALLOW policy") {
 					t.Errorf("%s: the fix %q of\n%v\nchanges %v", file, f.Fix, f, c)
 				}
 			}
@@ -65,7 +65,7 @@ func TestFixes(t *testing.T) {
 }
 
 // like counts the findings of a rule about an object.
-func like(findings []lint.Finding, f lint.Finding) int {
+func countSimilarFindings(findings []lint.Finding, f lint.Finding) int {
 	n := 0
 	for _, g := range findings {
 		if g.Rule == f.Rule && g.Object == f.Object {
@@ -76,9 +76,9 @@ func like(findings []lint.Finding, f lint.Finding) int {
 }
 
 // fixedText makes the edit of a finding in a text of YAML.
-func fixedText(t *testing.T, text string, f lint.Finding) string {
+func applyEditToYAML(t *testing.T, text string, f lint.Finding) string {
 	t.Helper()
-	documents, _ := manifest.Split([]byte(text))
+	documents, _ := manifest.SplitDocuments([]byte(text))
 	var out []string
 	edited := false
 	for _, d := range documents {
@@ -89,7 +89,7 @@ func fixedText(t *testing.T, text string, f lint.Finding) string {
 		}
 		meta, _ := object["metadata"].(map[string]any)
 		if name := strings.TrimPrefix(f.Object, "AuthorizationPolicy "); object["kind"] == "AuthorizationPolicy" && meta["namespace"].(string)+"/"+meta["name"].(string) == name {
-			set(t, object, path(f.Edit.Field), f.Edit.Values)
+			replaceAtPath(t, object, splitFieldPath(f.Edit.Field), f.Edit.Values)
 			edited = true
 			b, err := yaml.Marshal(object)
 			if err != nil {
@@ -105,16 +105,16 @@ func fixedText(t *testing.T, text string, f lint.Finding) string {
 	return strings.Join(out, "\n---\n")
 }
 
-var step = regexp.MustCompile(`[^.\[\]]+`)
+var fieldStepPattern = regexp.MustCompile(`[^.\[\]]+`)
 
-func path(field string) []string { return step.FindAllString(field, -1) }
+func splitFieldPath(field string) []string { return fieldStepPattern.FindAllString(field, -1) }
 
 // set replaces what stands at a path of a document, and returns the document.
-func set(t *testing.T, in any, at []string, values []string) any {
+func replaceAtPath(t *testing.T, in any, at []string, values []string) any {
 	t.Helper()
 	switch in := in.(type) {
 	case map[string]any:
-		in[at[0]] = set(t, in[at[0]], at[1:], values)
+		in[at[0]] = replaceAtPath(t, in[at[0]], at[1:], values)
 	case []any:
 		var with []any
 		for _, v := range values {
@@ -130,7 +130,7 @@ func set(t *testing.T, in any, at []string, values []string) any {
 		if len(at) == 1 {
 			return slices.Concat(in[:i], with, in[i+1:])
 		}
-		in[i] = set(t, in[i], at[1:], values)
+		in[i] = replaceAtPath(t, in[i], at[1:], values)
 	default:
 		t.Fatalf("%v leads nowhere", at)
 	}
@@ -138,7 +138,7 @@ func set(t *testing.T, in any, at []string, values []string) any {
 }
 
 // changed compares two texts for all that either is about.
-func changed(t *testing.T, before, after string) []policydiff.Change {
+func diffDecisions(t *testing.T, before, after string) []policydiff.Change {
 	t.Helper()
 	var sides [2]policydiff.Side
 	for i, text := range []string{before, after} {
@@ -146,12 +146,12 @@ func changed(t *testing.T, before, after string) []policydiff.Change {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sides[i] = policydiff.Side{Set: s, Paths: pathnorm.Base}
+		sides[i] = policydiff.Side{Set: s, PathOptions: pathnorm.Base}
 	}
 	var out []policydiff.Change
 	for _, o := range proxypath.Targets(sides[0].Set) {
 		for i := range sides {
-			sides[i].Options = proxypath.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Exact: true}
+			sides[i].Options = proxypath.Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{Limit: 2000})
 		if err != nil {

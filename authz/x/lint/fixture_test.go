@@ -18,7 +18,7 @@ import (
 
 // Every rule has a fixture of its name: prose, the input that has the mistake (`bad`), what is said of it (`findings`), and the
 // input without (`good`), of which the rule says nothing.
-func TestRules(t *testing.T) {
+func TestRuleFixtures(t *testing.T) {
 	files := 0
 	for _, rule := range lint.Rules() {
 		file := filepath.Join("testdata", "rules", rule.ID+".txt")
@@ -31,18 +31,18 @@ func TestRules(t *testing.T) {
 				t.Fatal(err)
 			}
 			files++
-			testRule(t, rule.ID, file, string(raw))
+			runRuleFixture(t, rule.ID, file, string(raw))
 		})
 	}
-	if there, err := filepath.Glob("testdata/rules/*.txt"); err != nil || len(there) != files {
-		t.Errorf("%d files, of which %d are of rules, %v", len(there), files, err)
+	if existing, err := filepath.Glob("testdata/rules/*.txt"); err != nil || len(existing) != files {
+		t.Errorf("%d files, of which %d are of rules, %v", len(existing), files, err)
 	}
 }
 
-func testRule(t *testing.T, id, file, raw string) {
+func runRuleFixture(t *testing.T, id, file, raw string) {
 	t.Helper()
 	prose, sections := fixture.Parse(raw)
-	bad, good := check(t, "bad.yaml", sections["bad"]), check(t, "good.yaml", sections["good"])
+	bad, good := lintManifest(t, "bad.yaml", sections["bad"]), lintManifest(t, "good.yaml", sections["good"])
 	has := func(f lint.Finding) bool { return f.Rule == id }
 	if !slices.ContainsFunc(bad, has) {
 		t.Errorf("not found; there are %v", bad)
@@ -52,12 +52,12 @@ func testRule(t *testing.T, id, file, raw string) {
 			t.Errorf("a false alarm: %v", f)
 		}
 	}
-	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + render(bad) + "-- good --\n" + sections["good"]
+	got := prose + "-- bad --\n" + sections["bad"] + "-- findings --\n" + formatFindings(bad) + "-- good --\n" + sections["good"]
 	fixture.Check(t, file, raw, got)
 }
 
 // Every rule has its line in the documentation.
-func TestDocumented(t *testing.T) {
+func TestAllRulesAreDocumented(t *testing.T) {
 	raw, err := os.ReadFile("../../../docs/reference/policy-lint-rules.md")
 	if err != nil {
 		t.Fatal(err)
@@ -70,7 +70,7 @@ func TestDocumented(t *testing.T) {
 }
 
 // What package istio knows of who enforces a policy is a rule here, or is said by another rule.
-func TestTraps(t *testing.T) {
+func TestEveryPitfallHasRule(t *testing.T) {
 	otherwise := []string{"spiffe-prefix", "address-as-principal"} // principal-form
 	for _, id := range istio.TrapIDs() {
 		if !slices.ContainsFunc(lint.Rules(), func(r lint.Rule) bool { return r.ID == id }) && !slices.Contains(otherwise, id) {
@@ -83,22 +83,22 @@ func TestTraps(t *testing.T) {
 func TestGoodPolicies(t *testing.T) {
 	fixture.Run(t, "testdata/good/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
-		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" + render(check(t, "good.yaml", sections["policies"]))
+		got := prose + "-- policies --\n" + sections["policies"] + "-- findings --\n" + formatFindings(lintManifest(t, "good.yaml", sections["policies"]))
 		return got
 	})
 }
 
-func check(t *testing.T, name, text string) []lint.Finding {
+func lintManifest(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
 	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
-	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), InFolder: inFolder}}, manifest.Options{Repository: true})
+	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), FromDirectory: inFolder}}, manifest.Options{Repository: true})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return lint.Check(set, lint.Options{})
 }
 
-func render(findings []lint.Finding) string {
+func formatFindings(findings []lint.Finding) string {
 	var b strings.Builder
 	for _, f := range findings {
 		b.WriteString(f.String() + "\n")

@@ -70,12 +70,12 @@ func (f Finding) String() string {
 		at += " " + f.Field
 	}
 	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
-		OneLine(f.Place.String()), f.Severity, OneLine(at), f.Rule, OneLine(f.Text), OneLine(f.Remedy()))
+		EscapeControlChars(f.Place.String()), f.Severity, EscapeControlChars(at), f.Rule, EscapeControlChars(f.Text), EscapeControlChars(f.Remedy()))
 }
 
 // OneLine escapes line breaks and other control characters, so that text from
 // the input cannot start a line of its own in a terminal or CI log.
-func OneLine(text string) string {
+func EscapeControlChars(text string) string {
 	var b strings.Builder
 	for _, c := range text {
 		if unicode.IsPrint(c) {
@@ -93,7 +93,7 @@ type Options struct {
 	Disabled []string
 	// Several says that the set is one version of an input that has several, such as a repository of examples: what lies in different folders need not be applied
 	// together.
-	Several bool
+	SeparateExamples bool
 }
 
 // Rule is a kind of mistake.
@@ -106,15 +106,15 @@ type Rule struct {
 // Check looks at all policies of a set. The findings are in the order of the input.
 func Check(set *manifest.Set, o Options) []Finding {
 	l := newLinter(set, o)
-	l.values()
-	l.structure()
-	l.reach()
-	l.mesh()
-	l.tokens()
-	l.invalid()
-	l.fixes()
-	l.locate()
-	l.skipped()
+	l.checkValues()
+	l.checkStructure()
+	l.checkShadowing()
+	l.checkMesh()
+	l.checkTokens()
+	l.checkValidity()
+	l.verifyFixes()
+	l.locateFindings()
+	l.reportSkippedInput()
 	Sort(l.findings)
 	return l.findings
 }
@@ -124,20 +124,20 @@ const SkippedRule = "input-skipped"
 
 // skipped reports the input that could not be read. It is an error if the input
 // is known to contain policies, and a note otherwise.
-func (l *linter) skipped() {
+func (l *linter) reportSkippedInput() {
 	if _, on := l.severity[SkippedRule]; !on {
 		return
 	}
 	for i := range l.set.Skipped {
 		k := &l.set.Skipped[i]
-		if k.Content == manifest.ContentOther {
+		if k.Impact == manifest.ImpactNone {
 			continue
 		}
 		f := Finding{
 			Rule: SkippedRule, Severity: Info, Object: "File " + k.File, Place: k.Place(), Text: "the file " + k.Reason,
 			Hint: "to skip the file, pass it to --exclude",
 		}
-		if k.Content == manifest.ContentPolicy {
+		if k.Impact == manifest.ImpactPolicy {
 			f.Severity = Error
 		}
 		l.findings = append(l.findings, f)
@@ -152,7 +152,7 @@ func Sort(findings []Finding) {
 }
 
 // Failing counts the findings that are not merely worth knowing.
-func Failing(findings []Finding) int {
+func CountFailing(findings []Finding) int {
 	n := 0
 	for _, f := range findings {
 		if f.Severity != Info {

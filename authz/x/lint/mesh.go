@@ -19,32 +19,32 @@ import (
 const gatewayGroup = "gateway.networking.k8s.io"
 
 // mesh looks at policies beside what they are for.
-func (l *linter) mesh() {
+func (l *linter) checkMesh() {
 	m := l.set.Mesh
 	m.Policies = l.set.IstioPolicies()
-	l.enforced = m.Enforcements()
-	there := l.there()
+	l.enforcementOf = m.Enforcements()
+	existing := l.targetNamesByKind()
 	var unplaced []*policy
 	for _, p := range l.policies {
-		l.targets(p, there)
-		e := l.enforced(&p.Policy.Policy)
-		l.traps(p, e.Traps)
-		if l.unplaced(p, &e) {
+		l.checkTargetRefs(p, existing)
+		e := l.enforcementOf(&p.Policy.Policy)
+		l.reportPitfalls(p, e.Traps)
+		if l.hasUnknownEnforcer(p, &e) {
 			unplaced = append(unplaced, p)
 		}
-		l.services(p)
-		l.selectorDenyOnTCP(p)
-		l.meshWideAllowAll(p)
-		l.addresses(p)
-		l.custom(p)
-		l.foreignDomain(p, &e)
+		l.checkServices(p)
+		l.checkSelectorDenyOnTCP(p)
+		l.checkMeshWideAllowAll(p)
+		l.checkClientAddresses(p)
+		l.checkCustomAction(p)
+		l.checkZtunnelTrustDomain(p, &e)
 	}
-	l.customProviders()
-	l.notAtWaypoint(unplaced)
+	l.checkProviderConflicts()
+	l.reportNotAtWaypoint(unplaced)
 }
 
 // traps reports what is known of who enforces the policy.
-func (l *linter) traps(p *policy, traps []istio.Trap) {
+func (l *linter) reportPitfalls(p *policy, traps []istio.Trap) {
 	for _, t := range traps {
 		field := "spec"
 		if t.Field != "" {
@@ -55,23 +55,23 @@ func (l *linter) traps(p *policy, traps []istio.Trap) {
 			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" && (l.set.SelectsGateway(p.Namespace, labels) || l.set.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
 				continue // istiod makes these pods, or they are installed with it
 			}
-			unnamed := l.set.Unnamed("AuthorizationPolicy", p.Name) || l.set.Unnamed("Workload", "")
+			unnamed := l.set.LacksNamespace("AuthorizationPolicy", p.Name) || l.set.LacksNamespace("Workload", "")
 			switch {
 			case !l.set.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			case t.ID == "selects-nothing" && !l.hasSimilarPods(p), t.ID == "waypoint-missing":
 				// That a partial input lacks a resource is no evidence of an error.
 			default:
-				l.reportAs(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
+				l.reportWithSeverity(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
 			}
 		case "selector-behind-waypoint":
-			if !l.guardsWaypoint(p) {
+			if !l.allowsOnlyWaypoints(p) {
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			}
 		case "target-kind", "spiffe-prefix", "address-as-principal": // said of the value
 		case "target-other-namespace", "gateway-other-namespace", "target-missing", "gateway-missing":
-			moved := strings.HasSuffix(t.ID, "namespace") && slices.ContainsFunc(p.refs, func(o istio.Object) bool { return l.mayMove("AuthorizationPolicy", p.Name, o) })
-			if !moved && !l.reported(p, "target-missing") {
+			moved := strings.HasSuffix(t.ID, "namespace") && slices.ContainsFunc(p.targetRefs, func(o istio.Object) bool { return l.mayShareNamespace("AuthorizationPolicy", p.Name, o) })
+			if !moved && !l.hasFinding(p, "target-missing") {
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			}
 		default:
@@ -85,7 +85,7 @@ func (l *linter) traps(p *policy, traps []istio.Trap) {
 func (l *linter) hasSimilarPods(p *policy) bool {
 	for name, value := range p.Spec.GetSelector().GetMatchLabels() {
 		for _, w := range l.set.Workloads(p.Namespace) {
-			if other := w.Labels[name]; other != value && manifest.Nearest(value, []string{other}) != "" {
+			if other := w.Labels[name]; other != value && manifest.SuggestName(value, []string{other}) != "" {
 				return true
 			}
 		}
@@ -100,11 +100,11 @@ func (l *linter) hasGatewayPods(namespace string) bool {
 
 // unplaced tells whether waypoints do not look at a policy, and the input does not tell who does. The labels of gateways give
 // away a policy that is for one of these.
-func (l *linter) unplaced(p *policy, e *istio.Enforcement) bool {
-	if len(p.refs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 || slices.Contains(p.disabled, "not-at-waypoint") {
+func (l *linter) hasUnknownEnforcer(p *policy, e *istio.Enforcement) bool {
+	if len(p.targetRefs) > 0 || len(e.Unknown) == 0 || len(e.By) > 0 || len(e.Traps) > 0 || slices.Contains(p.disabledRules, "not-at-waypoint") {
 		return false
 	}
-	if p.Namespace != l.set.RootNamespace() && l.set.ModeIn(p.Namespace) == istio.HasSidecar {
+	if p.Namespace != l.set.RootNamespace() && l.set.NamespaceMode(p.Namespace) == istio.HasSidecar {
 		return false // sidecars do, whatever the pods are
 	}
 	for _, label := range []string{"istio", gatewayGroup + "/gateway-name"} {
@@ -116,7 +116,7 @@ func (l *linter) unplaced(p *policy, e *istio.Enforcement) bool {
 }
 
 // notAtWaypoint reports the unplaced policies in one note: a folder for sidecars would be full of them.
-func (l *linter) notAtWaypoint(unplaced []*policy) {
+func (l *linter) reportNotAtWaypoint(unplaced []*policy) {
 	if len(unplaced) == 0 {
 		return
 	}
@@ -127,8 +127,8 @@ func (l *linter) notAtWaypoint(unplaced []*policy) {
 		if i < listed {
 			names = append(names, p.name())
 		}
-		for _, t := range l.tests(p) {
-			if t.HTTP && http == "" {
+		for _, t := range l.constraints(p) {
+			if t.HTTPOnly && http == "" {
 				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
 					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)", p.name(), t.Name)
 			}
@@ -152,21 +152,21 @@ func (l *linter) notAtWaypoint(unplaced []*policy) {
 }
 
 // guardsWaypoint tells whether a policy by selector does what one behind a waypoint is for: it lets nobody in but waypoints.
-func (l *linter) guardsWaypoint(p *policy) bool {
-	if !p.allows() || len(p.alternatives) == 0 {
+func (l *linter) allowsOnlyWaypoints(p *policy) bool {
+	if !p.isAllow() || len(p.alternatives) == 0 {
 		return false
 	}
-	if l.accounts == nil {
-		l.accounts = map[string]bool{}
+	if l.gatewayAccounts == nil {
+		l.gatewayAccounts = map[string]bool{}
 		for _, g := range l.set.Mesh.Gateways {
-			l.accounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
+			l.gatewayAccounts["/ns/"+g.Namespace+"/sa/"+cmp.Or(g.ServiceAccount, g.Name)] = true
 		}
 	}
 	for i := range p.alternatives {
-		if !slices.ContainsFunc(p.alternatives[i].Tests, func(t dnf.Test) bool {
-			return form(&t) == "principals" && len(t.Values) > 0 && all(t.Values, func(v string) bool {
+		if !slices.ContainsFunc(p.alternatives[i].Constraints, func(t dnf.Constraint) bool {
+			return canonicalField(&t) == "principals" && len(t.Values) > 0 && allMatch(t.Values, func(v string) bool {
 				i := strings.Index(v, "/ns/")
-				return i >= 0 && l.accounts[v[i:]]
+				return i >= 0 && l.gatewayAccounts[v[i:]]
 			})
 		}) {
 			return false
@@ -176,10 +176,10 @@ func (l *linter) guardsWaypoint(p *policy) bool {
 }
 
 // reported tells whether a rule has a finding about the policy.
-func (l *linter) reported(p *policy, rule string) bool { return l.has[rule+" "+p.name()] }
+func (l *linter) hasFinding(p *policy, rule string) bool { return l.reportedRules[rule+" "+p.name()] }
 
 // targets looks at what targetRefs lead to.
-func (l *linter) targets(p *policy, there map[string][]string) {
+func (l *linter) checkTargetRefs(p *policy, existing map[string][]string) {
 	refs, base := p.Spec.GetTargetRefs(), "spec.targetRefs"
 	if ref := p.Spec.GetTargetRef(); ref != nil && len(refs) == 0 {
 		refs, base = []*typev1beta1.PolicyTargetReference{ref}, ""
@@ -194,7 +194,7 @@ func (l *linter) targets(p *policy, there map[string][]string) {
 		group, known := groups[o.Kind]
 		switch {
 		case targetsRoute(o):
-			l.routeTarget(p, field+".kind")
+			l.reportRouteTarget(p, field+".kind")
 		case !known:
 			l.report(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind), "target a Service, "+
 				"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
@@ -202,13 +202,13 @@ func (l *linter) targets(p *policy, there map[string][]string) {
 			l.report(p, "target-kind", field+".group", fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
 				"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
 		default:
-			l.targetThere(p, o, field, there[o.Kind])
+			l.checkTargetExists(p, o, field, existing[o.Kind])
 		}
 	}
 }
 
 // there lists the Services, ServiceEntries and Gateways of the input by kind.
-func (l *linter) there() map[string][]string {
+func (l *linter) targetNamesByKind() map[string][]string {
 	out := map[string][]string{}
 	for _, s := range l.set.Mesh.Services {
 		out[s.Kind] = append(out[s.Kind], s.Namespace+"/"+s.Name)
@@ -219,38 +219,38 @@ func (l *linter) there() map[string][]string {
 	return out
 }
 
-func (l *linter) targetThere(p *policy, o istio.Object, field string, there []string) {
-	if text, hint := l.missing("AuthorizationPolicy", p.Name, o, there); text != "" && !l.elsewhere(o, there) {
+func (l *linter) checkTargetExists(p *policy, o istio.Object, field string, existing []string) {
+	if text, hint := l.describeMissingTarget("AuthorizationPolicy", p.Name, o, existing); text != "" && !l.mayBeDefinedElsewhere(o, existing) {
 		l.report(p, "target-missing", field+".name", text, hint)
 	}
 }
 
 // elsewhere tells whether a target that the input lacks may well live in another repository: the input is a part of a mesh, and no name in it is nearly that one.
-func (l *linter) elsewhere(o istio.Object, there []string) bool {
-	return l.set.Mesh.Partial && !slices.ContainsFunc(there, func(one string) bool {
+func (l *linter) mayBeDefinedElsewhere(o istio.Object, existing []string) bool {
+	return l.set.Mesh.Partial && !slices.ContainsFunc(existing, func(one string) bool {
 		namespace, name, _ := strings.Cut(one, "/")
-		return name == o.Name || namespace == o.Namespace && (manifest.Nearest(o.Name, []string{name}) != "" || strings.Contains(name, o.Name) || strings.Contains(o.Name, name))
+		return name == o.Name || namespace == o.Namespace && (manifest.SuggestName(o.Name, []string{name}) != "" || strings.Contains(name, o.Name) || strings.Contains(o.Name, name))
 	})
 }
 
 // missing says what is wrong with a target that the input does not have, if the input has others of its kind in the namespace, or this name in another one: else
 // what the policy is for lives in another repository.
-func (l *linter) missing(kind, policy string, o istio.Object, there []string) (text, hint string) {
+func (l *linter) describeMissingTarget(kind, policy string, o istio.Object, existing []string) (text, hint string) {
 	if l.set.Service(o) != nil || o.Kind == "Gateway" && l.set.Gateway(o.Namespace, o.Name) != nil ||
-		!slices.ContainsFunc(there, func(name string) bool {
+		!slices.ContainsFunc(existing, func(name string) bool {
 			return strings.HasPrefix(name, o.Namespace+"/") || strings.HasSuffix(name, "/"+o.Name)
 		}) {
 		return "", ""
 	}
 	const listed = 10 // enough to recognise which are meant
-	names := there[:min(len(there), listed)]
-	if more := len(there) - listed; more > 0 {
+	names := existing[:min(len(existing), listed)]
+	if more := len(existing) - listed; more > 0 {
 		names = append(slices.Clone(names), fmt.Sprintf("%d more", more))
 	}
 	hint = "check the name; the input contains " + strings.Join(names, ", ")
-	for _, name := range there {
+	for _, name := range existing {
 		if strings.HasSuffix(name, "/"+o.Name) {
-			if kind == "AuthorizationPolicy" || l.mayMove(kind, policy, o) { // of policies package istio says it: target-other-namespace
+			if kind == "AuthorizationPolicy" || l.mayShareNamespace(kind, policy, o) { // of policies package istio says it: target-other-namespace
 				return "", ""
 			}
 			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
@@ -261,50 +261,50 @@ func (l *linter) missing(kind, policy string, o istio.Object, there []string) (t
 }
 
 // mayMove tells whether a policy and what it names may be in one namespace after all: an object that names none goes to whichever kubectl is told.
-func (l *linter) mayMove(kind, policy string, o istio.Object) bool {
-	return l.set.Unnamed(kind, policy) || l.set.Unnamed(o.Kind, o.Name)
+func (l *linter) mayShareNamespace(kind, policy string, o istio.Object) bool {
+	return l.set.LacksNamespace(kind, policy) || l.set.LacksNamespace(o.Kind, o.Name)
 }
 
 // ofGateway tells whether a policy names a Gateway through which requests enter the mesh, where addresses are right. One that the input does not have is most likely
 // one: for a waypoint people name its Services.
-func (p *policy) ofGateway() bool {
-	return len(p.refs) > 0 && slices.ContainsFunc(p.at, func(t manifest.Target) bool { return t.Workload != nil })
+func (p *policy) targetsIngressGateway() bool {
+	return len(p.targetRefs) > 0 && slices.ContainsFunc(p.targets, func(t manifest.Target) bool { return t.Workload != nil })
 }
 
 // services looks at the ports of the Services that a policy targets.
-func (l *linter) services(p *policy) {
-	for i, ref := range p.refs {
+func (l *linter) checkServices(p *policy) {
+	for i, ref := range p.targetRefs {
 		s := l.set.Service(ref)
-		if s == nil || slices.Contains(p.refs[:i], ref) {
+		if s == nil || slices.Contains(p.targetRefs[:i], ref) {
 			continue
 		}
-		l.portsOf(p, s)
-		if !l.reported(p, "l7-on-tcp-port") {
-			l.httpOnTCP(p, s)
+		l.checkServicePorts(p, s)
+		if !l.hasFinding(p, "l7-on-tcp-port") {
+			l.checkHTTPOnTCPPort(p, s)
 		}
 	}
 }
 
 // portsOf reports ports that the Service does not have.
-func (l *linter) portsOf(p *policy, s *istio.Service) {
-	if len(p.refs) != 1 || len(s.Ports) == 0 {
+func (l *linter) checkServicePorts(p *policy, s *istio.Service) {
+	if len(p.targetRefs) != 1 || len(s.Ports) == 0 {
 		return
 	}
-	var there []string
+	var existing []string
 	for _, port := range s.Ports {
-		there = append(there, strconv.Itoa(int(port.Number)))
+		existing = append(existing, strconv.Itoa(int(port.Number)))
 	}
-	for _, t := range l.tests(p) {
+	for _, t := range l.constraints(p) {
 		if t.Dimension.Kind != dnf.Port {
 			continue
 		}
-		each(t, func(v, field string, not bool) {
-			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(there, v) {
-				x := at{p, v, field, not, nil}
+		forEachValue(t, func(v, field string, not bool) {
+			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(existing, v) {
+				x := fieldValue{p, v, field, not, nil}
 				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
-					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(there, ", "), x.consequence())
-				if dialled := l.dialled(s, v); dialled != "" {
-					x.instead(l, "port-not-of-service", text, dialled)
+					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(existing, ", "), x.consequence())
+				if servicePort := l.servicePortFor(s, v); servicePort != "" {
+					x.reportWithReplacement(l, "port-not-of-service", text, servicePort)
 				} else {
 					x.report(l, "port-not-of-service", text, "use the Service port")
 				}
@@ -314,11 +314,11 @@ func (l *linter) portsOf(p *policy, s *istio.Service) {
 }
 
 // dialled is the one port of a Service that leads to a port of its pods; "" if that is not known.
-func (l *linter) dialled(s *istio.Service, podPort string) string {
+func (l *linter) servicePortFor(s *istio.Service, podPort string) string {
 	out := ""
 	for _, port := range s.Ports {
 		for _, w := range l.set.Workloads(s.Namespace) {
-			if len(s.Selector) == 0 || !maps.Equal(s.Selector, selected(w.Labels, s.Selector)) || strconv.Itoa(int(l.set.PodPort(s.Object, port.Number, w))) != podPort {
+			if len(s.Selector) == 0 || !maps.Equal(s.Selector, labelsInSelector(w.Labels, s.Selector)) || strconv.Itoa(int(l.set.PodPort(s.Object, port.Number, w))) != podPort {
 				continue
 			}
 			if as := strconv.Itoa(int(port.Number)); out == "" || out == as {
@@ -332,43 +332,43 @@ func (l *linter) dialled(s *istio.Service, podPort string) string {
 }
 
 // selected are the labels that a selector asks about.
-func selected(labels, selector map[string]string) map[string]string {
+func labelsInSelector(labels, selector map[string]string) map[string]string {
 	out := maps.Clone(labels)
-	maps.DeleteFunc(out, func(name, _ string) bool { _, asked := selector[name]; return !asked })
+	maps.DeleteFunc(out, func(name, _ string) bool { _, inSelector := selector[name]; return !inSelector })
 	return out
 }
 
 // httpOnTCP reports rules with HTTP attributes that also stand for ports of the Service that are not HTTP.
-func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
+func (l *linter) checkHTTPOnTCPPort(p *policy, s *istio.Service) {
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
-		http := slices.IndexFunc(a.Tests, func(t dnf.Test) bool { return t.HTTP })
+		http := slices.IndexFunc(a.Constraints, func(t dnf.Constraint) bool { return t.HTTPOnly })
 		if http < 0 {
 			continue
 		}
 		var tcp []string
 		for _, port := range s.Ports {
-			if n := strconv.Itoa(int(port.Number)); !port.HTTP && forPort(a, n) {
+			if n := strconv.Itoa(int(port.Number)); !port.HTTP && canMatchPort(a, n) {
 				tcp = append(tcp, n)
 			}
 		}
 		if len(tcp) == 0 {
 			continue
 		}
-		t := &a.Tests[http]
+		t := &a.Constraints[http]
 		field := t.Field
 		if len(t.Values) == 0 {
 			field = t.NotField
 		}
 		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated", strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
-		if p.allows() {
+		if p.isAllow() {
 			l.report(p, "l7-on-tcp-port", field, on+"; on that port the rule allows nothing, and connections are "+
 				"denied unless another policy allows them", "if the port serves HTTP, "+
 				"declare it (appProtocol: http); otherwise allow the port in a separate rule without HTTP attributes")
 		} else {
 			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("%s; on that port the rule is enforced without this "+
 				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
-				"connections than intended"}[p.denies() && len(a.Tests) == 1]),
+				"connections than intended"}[p.isDeny() && len(a.Constraints) == 1]),
 				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 		}
@@ -377,9 +377,9 @@ func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
 }
 
 // forPort reports whether an alternative can match on a port.
-func forPort(a *dnf.Alternative, port string) bool {
-	for _, t := range a.Tests {
-		if t.Dimension.Kind == dnf.Port && (len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.Not, port)) {
+func canMatchPort(a *dnf.Alternative, port string) bool {
+	for _, t := range a.Constraints {
+		if t.Dimension.Kind == dnf.Port && (len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.NotValues, port)) {
 			return false
 		}
 	}
@@ -387,35 +387,35 @@ func forPort(a *dnf.Alternative, port string) bool {
 }
 
 // addresses looks at the client's address, of which a waypoint knows little.
-func (l *linter) addresses(p *policy) {
-	if len(p.refs) == 0 || p.ofGateway() {
+func (l *linter) checkClientAddresses(p *policy) {
+	if len(p.targetRefs) == 0 || p.targetsIngressGateway() {
 		return // ztunnels, sidecars and gateways see it
 	}
-	said := l.reported(p, "ip-at-waypoint")
-	for _, t := range l.tests(p) {
+	alreadyReported := l.hasFinding(p, "ip-at-waypoint")
+	for _, t := range l.constraints(p) {
 		field := t.Field
 		if len(t.Values) == 0 {
 			field = t.NotField
 		}
 		switch t.Dimension.Kind {
 		case dnf.SourceIP:
-			if said {
+			if alreadyReported {
 				continue
 			}
-			what := "the rule matches no client and allows nothing"
-			if !p.allows() {
-				what = "the rule matches no client and has no effect"
+			effect := "the rule matches no client and allows nothing"
+			if !p.isAllow() {
+				effect = "the rule matches no client and has no effect"
 			}
 			if len(t.Values) == 0 {
-				what = "the exception never applies"
+				effect = "the exception never applies"
 			}
 			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
 				"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
-				"%s; gowaypoint uses the client pod's IP", t.Name, what),
+				"%s; gowaypoint uses the client pod's IP", t.Name, effect),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case dnf.RemoteIP:
-			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.tests(p), func(o dnf.Test) bool {
+			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.constraints(p), func(o dnf.Constraint) bool {
 				return len(o.Values) > 0 && (o.Field == source+"principals" || o.Field == source+"serviceAccounts")
 			}) {
 				continue // it is believed of these clients alone
@@ -429,25 +429,25 @@ func (l *linter) addresses(p *policy) {
 }
 
 // custom looks at action CUSTOM.
-func (l *linter) custom(p *policy) {
+func (l *linter) checkCustomAction(p *policy) {
 	if p.action() != securityv1beta1.AuthorizationPolicy_CUSTOM {
 		return
 	}
 	name := p.Spec.GetProvider().GetName()
 	if l.set.MeshConfig != nil && name != "" {
-		var there []string
+		var existing []string
 		ok := false
 		for _, provider := range l.set.MeshConfig.GetExtensionProviders() {
 			if provider.GetEnvoyExtAuthzHttp() != nil || provider.GetEnvoyExtAuthzGrpc() != nil {
-				there = append(there, provider.GetName())
+				existing = append(existing, provider.GetName())
 				ok = ok || provider.GetName() == name
 			}
 		}
 		if !ok {
 			fix := "add an envoyExtAuthzHttp or envoyExtAuthzGrpc provider with this name to " +
 				"MeshConfig.extensionProviders"
-			if len(there) > 0 {
-				fix = "use one of " + strings.Join(there, ", ") + ", or add the provider to " +
+			if len(existing) > 0 {
+				fix = "use one of " + strings.Join(existing, ", ") + ", or add the provider to " +
 					"MeshConfig.extensionProviders"
 			}
 			text := fmt.Sprintf("external authorization provider %q is not defined, so all requests that match the "+
@@ -455,14 +455,14 @@ func (l *linter) custom(p *policy) {
 			switch {
 			case len(l.set.MeshConfig.GetExtensionProviders()) == 0:
 				// Whoever installs the provider usually adds it to MeshConfig.
-			case len(l.set.Kustomized) > 0: // A patch may add it.
-				l.reportAs(Info, p, "custom-provider", "spec.provider.name", "The input may be incomplete: "+text, fix)
+			case len(l.set.UnbuiltKustomizations) > 0: // A patch may add it.
+				l.reportWithSeverity(Info, p, "custom-provider", "spec.provider.name", "The input may be incomplete: "+text, fix)
 			default:
 				l.report(p, "custom-provider", "spec.provider.name", text, fix)
 			}
 		}
 	}
-	for _, t := range l.tests(p) {
+	for _, t := range l.constraints(p) {
 		if k := t.Dimension.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
 			field := t.Field
 			if len(t.Values) == 0 {
@@ -476,7 +476,7 @@ func (l *linter) custom(p *policy) {
 }
 
 // customProviders reports policies for one target that hand requests to different providers.
-func (l *linter) customProviders() {
+func (l *linter) checkProviderConflicts() {
 	by := map[string][]*policy{} // by namespace
 	for _, p := range l.policies {
 		if p.action() == securityv1beta1.AuthorizationPolicy_CUSTOM && !p.dryRun {
@@ -495,7 +495,7 @@ func (l *linter) customProviders() {
 		for _, p := range own {
 			mine := p.Spec.GetProvider().GetName()
 			i := slices.IndexFunc(all, func(o *policy) bool {
-				return o.Spec.GetProvider().GetName() != mine && (p.within(o) || o.within(p))
+				return o.Spec.GetProvider().GetName() != mine && (p.isWithinScopeOf(o) || o.isWithinScopeOf(p))
 			})
 			if i >= 0 {
 				l.report(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s uses provider %q for the same "+
@@ -509,19 +509,19 @@ func (l *linter) customProviders() {
 
 // foreignDomain reports principals of cluster.local where a ztunnel compares them: Envoy gets them under all names of the mesh's trust domain, a ztunnel as they
 // are written.
-func (l *linter) foreignDomain(p *policy, e *istio.Enforcement) {
+func (l *linter) checkZtunnelTrustDomain(p *policy, e *istio.Enforcement) {
 	domain := l.set.TrustDomains()[0]
-	if domain == "cluster.local" || !l.ztunnelsAlone(&p.Policy.Policy, e) {
+	if domain == "cluster.local" || !l.isZtunnelOnly(&p.Policy.Policy, e) {
 		return
 	}
-	for _, t := range l.tests(p) {
-		if form(&t) != "principals" {
+	for _, t := range l.constraints(p) {
+		if canonicalField(&t) != "principals" {
 			continue
 		}
-		each(t, func(value, field string, _ bool) {
+		forEachValue(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
-				x := at{p, value, field, false, nil}
-				x.instead(l, "foreign-domain-at-ztunnel", fmt.Sprintf("%q matches no client: the mesh's trust domain "+
+				x := fieldValue{p, value, field, false, nil}
+				x.reportWithReplacement(l, "foreign-domain-at-ztunnel", fmt.Sprintf("%q matches no client: the mesh's trust domain "+
 					"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain), domain+"/"+rest)
 			}
 		})
@@ -529,17 +529,17 @@ func (l *linter) foreignDomain(p *policy, e *istio.Enforcement) {
 }
 
 // ztunnelsAlone tells whether nobody else enforces a policy. Without its pods in the input their Namespace tells.
-func (l *linter) ztunnelsAlone(p *istio.Policy, e *istio.Enforcement) bool {
+func (l *linter) isZtunnelOnly(p *istio.Policy, e *istio.Enforcement) bool {
 	if len(e.By) > 0 {
 		return !slices.ContainsFunc(e.By, func(by istio.EnforcedBy) bool { return by.Enforcer != istio.ByZtunnel })
 	}
 	labels := p.Spec.GetSelector().GetMatchLabels()
-	return len(manifest.Refs(p)) == 0 && p.Namespace != l.set.RootNamespace() && len(l.set.Workloads(p.Namespace)) == 0 && l.set.ModeIn(p.Namespace) == istio.Ambient &&
+	return len(manifest.TargetRefs(p)) == 0 && p.Namespace != l.set.RootNamespace() && len(l.set.Workloads(p.Namespace)) == 0 && l.set.NamespaceMode(p.Namespace) == istio.Ambient &&
 		!l.set.IsGateway(p.Namespace, labels) && !l.set.SelectsGateway(p.Namespace, labels)
 }
 
 // invalid compiles each policy for what it targets, as istiod would.
-func (l *linter) invalid() {
+func (l *linter) checkValidity() {
 	known := Rules()
 	for _, p := range l.policies {
 		if text, dry := p.Annotations[istio.DryRun]; dry {
@@ -548,23 +548,23 @@ func (l *linter) invalid() {
 					"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
 			}
 		}
-		for _, name := range p.disabled {
+		for _, name := range p.disabledRules {
 			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
 				l.report(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]", fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
 					"--rules\" to list the rules")
 			}
 		}
-		if p.failed {
+		if p.hasError {
 			continue // said in better words
 		}
 		one := p.Policy.Policy
 		t := l.target()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
-		if (len(p.refs) == 0 || targetsRoute(p.refs[0])) && one.Spec != nil { // enforced by others, but the same rules of the API hold
-			one.Spec = forService(one.Spec, "any")
+		if (len(p.targetRefs) == 0 || targetsRoute(p.targetRefs[0])) && one.Spec != nil { // enforced by others, but the same rules of the API hold
+			one.Spec = retargetToService(one.Spec, "any")
 			t.Objects = []istio.Object{{Kind: "Service", Namespace: p.Namespace, Name: "any"}}
-		} else if len(p.refs) > 0 {
-			switch ref := p.refs[0]; ref.Kind {
+		} else if len(p.targetRefs) > 0 {
+			switch ref := p.targetRefs[0]; ref.Kind {
 			case "Gateway":
 				t.Gateway = ref
 			default:

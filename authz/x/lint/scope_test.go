@@ -36,7 +36,7 @@ spec: {selector: {app: direct}, ports: [{name: http, port: 80}]}
 `
 
 // Of a repository with examples nobody is told to remove a rule because of a policy of another example.
-func TestExamplesStandAlone(t *testing.T) {
+func TestSeparateExamplesDoNotShadow(t *testing.T) {
 	policy := func(name string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\nspec: {rules: [{to: [{operation: {methods: [GET]}}]}]}"
 	}
@@ -45,7 +45,7 @@ func TestExamplesStandAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for several, want := range map[bool]lint.Severity{true: lint.Info, false: lint.Warning} {
-		found := lint.Check(set, lint.Options{Several: several})
+		found := lint.Check(set, lint.Options{SeparateExamples: several})
 		i := slices.IndexFunc(found, func(f lint.Finding) bool { return f.Rule == "shadowed-rule" })
 		if i < 0 || found[i].Severity != want || found[i].Fix != "" {
 			t.Errorf("several %v: %v", several, found)

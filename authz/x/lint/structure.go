@@ -12,33 +12,33 @@ import (
 )
 
 // structure looks at how the rules of each policy are put together.
-func (l *linter) structure() {
+func (l *linter) checkStructure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
-		if len(rules) == 0 && !p.allows() {
+		if len(rules) == 0 && !p.isAllow() {
 			l.report(p, "deny-without-rules", "spec", fmt.Sprintf("a %s policy without rules matches no requests", p.action()), "use rules: [{}] to match "+
 				"every request")
 		}
-		l.action(p)
-		l.dashes(p)
+		l.checkAction(p)
+		l.checkSplitRules(p)
 		for i := range rules {
-			l.onlyExceptions(p, i)
+			l.checkOnlyExceptions(p, i)
 		}
-		l.contradictions(p)
+		l.checkContradictions(p)
 	}
-	if !l.trying {
-		l.addUp()
+	if !l.verifyingFix {
+		l.checkAdditiveAllows()
 	}
 }
 
 // action looks at a policy that says one thing by its name and another by its action.
-func (l *linter) action(p *policy) {
+func (l *linter) checkAction(p *policy) {
 	switch {
 	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
 		l.report(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only flags matching "+
 			"requests for auditing, which has no effect unless an access log filter selects flagged requests",
 			"to try out a policy, use the istio.io/dry-run annotation")
-	case p.allows() && len(p.Spec.GetRules()) > 0 && p.saysDeny() && !p.Has("spec.action"):
+	case p.isAllow() && len(p.Spec.GetRules()) > 0 && p.nameImpliesDeny() && !p.HasField("spec.action"):
 		l.report(p, "name-says-deny", "spec", "the name suggests a DENY policy, but action is not set and defaults "+
 			"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
 			"the policy")
@@ -46,50 +46,50 @@ func (l *linter) action(p *policy) {
 }
 
 // saysDeny tells whether the name says that what the rules match is denied. Deny-all-but-web and deny-unauthenticated name what they do not match.
-func (p *policy) saysDeny() bool {
+func (p *policy) nameImpliesDeny() bool {
 	words := strings.FieldsFunc(p.Name, func(r rune) bool { return r == '-' || r == '.' || r == '_' })
 	has := func(some string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
 	}
 	negative := slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
-		return slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return len(t.Not) > 0 })
+		return slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.NotValues) > 0 })
 	})
-	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return parts(r) == "" })
+	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return ruleSections(r) == "" })
 	return has("deny block forbid reject") && (negative || everything ||
 		!has("allow except but unless only other others rest default all non not no without cross external outside unauthenticated unauthorized unauthorised anonymous unknown"))
 }
 
 // dashes looks for a rule that fell apart: neighbours that have no part in common.
-func (l *linter) dashes(p *policy) {
+func (l *linter) checkSplitRules(p *policy) {
 	rules := p.Spec.GetRules()
 	for i := 0; i+1 < len(rules); i++ {
-		first, second := parts(rules[i]), parts(rules[i+1])
+		first, second := ruleSections(rules[i]), ruleSections(rules[i+1])
 		if first == "" || second == "" || slices.ContainsFunc(strings.Fields(second), func(part string) bool { return slices.Contains(strings.Fields(first), part) }) {
 			continue
 		}
-		if p.allows() && (public(rules[i]) || public(rules[i+1])) {
+		if p.isAllow() && (isPublicEndpointRule(rules[i]) || isPublicEndpointRule(rules[i+1])) {
 			continue // a client, and what everybody may ask for
 		}
-		if p.Commented(fmt.Sprintf("spec.rules[%d]", i+1)) {
+		if p.HasComment(fmt.Sprintf("spec.rules[%d]", i+1)) {
 			continue // whoever explains a rule by itself means one
 		}
 		l.report(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
-			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i, p.alone(first), i+1, p.alone(second)),
+			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i, p.describePartialRule(first), i+1, p.describePartialRule(second)),
 			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
 				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
 }
 
 // publicWords are words in paths that everybody may ask for: probes, logins, what browsers fetch by themselves.
-var publicWords = regexp.MustCompile(`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
+var publicPathPattern = regexp.MustCompile(`(?i)(^|[/._-])(public|health|healthz|healthcheck|healthy|live|livez|liveness|alive|ready|readyz|readiness|startup|ping|status|version|metrics|` +
 	`actuator|prometheus|stats|heartbeat|probe|probes|healthchecks|isalive|index|manifest|acme-challenge|` +
 	`login|logout|signin|signup|register|auth|oauth|oauth2|sso|saml|callback|token|dex|well-known|jwks|keys|static|assets|css|js|img|images|fonts|favicon|robots|sitemap|docs|swagger|openapi|webhook|webhooks|hooks)([/._*-]|$)`)
 
 // scraped are the ports of Istio's probes and metrics, and those that Prometheus's exporters mostly have. Who scrapes them is seldom in the mesh.
-const scraped = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
+const scrapePorts = "15014 15020 15021 15090 9090 9091 9100 9102 9464"
 
 // public tells whether a rule is for such paths mostly, or for what browsers ask before they send a request of another site (CORS), without any token.
-func public(r *securityv1beta1.Rule) bool {
+func isPublicEndpointRule(r *securityv1beta1.Rule) bool {
 	if len(r.GetFrom()) > 0 || len(r.GetWhen()) > 0 || len(r.GetTo()) == 0 {
 		return false
 	}
@@ -99,11 +99,11 @@ func public(r *securityv1beta1.Rule) bool {
 			return false
 		}
 		if ports := to.GetOperation().GetPorts(); len(paths) == 0 && len(ports) > 0 {
-			return !all(ports, func(port string) bool { return slices.Contains(strings.Fields(scraped), port) })
+			return !allMatch(ports, func(port string) bool { return slices.Contains(strings.Fields(scrapePorts), port) })
 		}
 		known := 0
 		for _, path := range paths {
-			if path == "/" || publicWords.MatchString(path) {
+			if path == "/" || publicPathPattern.MatchString(path) {
 				known++
 			}
 		}
@@ -112,9 +112,9 @@ func public(r *securityv1beta1.Rule) bool {
 }
 
 // alone says what a rule of these parts does.
-func (p *policy) alone(parts string) string {
-	verb := map[bool]string{true: "allows", false: "denies"}[p.allows()]
-	if !p.allows() && !p.denies() {
+func (p *policy) describePartialRule(parts string) string {
+	verb := map[bool]string{true: "allows", false: "denies"}[p.isAllow()]
+	if !p.isAllow() && !p.isDeny() {
 		verb = "matches"
 	}
 	switch parts {
@@ -132,7 +132,7 @@ func (p *policy) alone(parts string) string {
 }
 
 // parts says which of from, to and when a rule has.
-func parts(r *securityv1beta1.Rule) string {
+func ruleSections(r *securityv1beta1.Rule) string {
 	var out []string
 	if len(r.GetFrom()) > 0 {
 		out = append(out, "from")
@@ -147,26 +147,26 @@ func parts(r *securityv1beta1.Rule) string {
 }
 
 // onlyExceptions looks for an alternative of an ALLOW that names nothing that it allows.
-func (l *linter) onlyExceptions(p *policy, i int) {
-	if !p.allows() {
+func (l *linter) checkOnlyExceptions(p *policy, i int) {
+	if !p.isAllow() {
 		return
 	}
 	for _, a := range p.alternatives {
-		if a.Rule != i || len(a.Tests) == 0 || slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return len(t.Values) > 0 || slices.Equal(t.Not, []string{"*"}) }) {
+		if a.RuleIndex != i || len(a.Constraints) == 0 || slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return len(t.Values) > 0 || slices.Equal(t.NotValues, []string{"*"}) }) {
 			continue // that a request has no token, or no such header, is something that is said of it
 		}
-		if !slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return !p.takesUp(&t) }) {
+		if !slices.ContainsFunc(a.Constraints, func(t dnf.Constraint) bool { return !p.hasRulesForExceptions(&t) }) {
 			continue
 		}
 		var names []string
-		for _, t := range a.Tests {
+		for _, t := range a.Constraints {
 			name := t.NotField[strings.LastIndexByte(t.NotField, '.')+1:]
 			if name == "notValues" {
 				name += " of " + t.Name
 			}
 			names = append(names, name)
 		}
-		l.report(p, "only-exceptions", a.Tests[0].NotField, fmt.Sprintf("the rule has only negative fields (%s), so "+
+		l.report(p, "only-exceptions", a.Constraints[0].NotField, fmt.Sprintf("the rule has only negative fields (%s), so "+
 			"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
 		return
@@ -174,91 +174,91 @@ func (l *linter) onlyExceptions(p *policy, i int) {
 }
 
 // takesUp tells whether other rules say who may have what a test excepts. Then its author has thought of both sides.
-func (p *policy) takesUp(t *dnf.Test) bool {
-	return all(t.Not, func(v string) bool {
+func (p *policy) hasRulesForExceptions(t *dnf.Constraint) bool {
+	return allMatch(t.NotValues, func(v string) bool {
 		return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
-			return slices.ContainsFunc(a.Tests, func(o dnf.Test) bool { return o.Dimension == t.Dimension && slices.Contains(o.Values, v) })
+			return slices.ContainsFunc(a.Constraints, func(o dnf.Constraint) bool { return o.Dimension == t.Dimension && slices.Contains(o.Values, v) })
 		})
 	})
 }
 
 // contradictions looks for alternatives that no request matches.
-func (l *linter) contradictions(p *policy) {
+func (l *linter) checkContradictions(p *policy) {
 	pr := newProver(l.target())
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
-		if why, field := pr.contradiction(a); why != "" {
-			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.Part(), why, p.consequence()), "remove one of the conflicting "+
+		if reason, field := pr.findContradiction(a); reason != "" {
+			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.LocationInPolicy(), reason, p.consequence()), "remove one of the conflicting "+
 				"conditions, or the whole rule")
 		}
 	}
 }
 
 // contradiction says why nothing can match.
-func (pr prover) contradiction(a *dnf.Alternative) (why, field string) {
-	for i := range a.Tests {
-		t := &a.Tests[i]
+func (pr prover) findContradiction(a *dnf.Alternative) (reason, field string) {
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
 		if len(t.Values) == 0 {
 			continue
 		}
-		for j := range a.Tests {
-			o := &a.Tests[j]
+		for j := range a.Constraints {
+			o := &a.Constraints[j]
 			if o.Dimension != t.Dimension {
 				continue
 			}
-			excluded := all(t.Values, func(v string) bool {
-				return some(o.Not, func(n string) bool {
-					return sameForm(t, o, a, a) && pr.covers(o, n, t, v, a.Object().Namespace) || pr.excluded(t, o, a, n, v)
+			excluded := allMatch(t.Values, func(v string) bool {
+				return anyMatch(o.NotValues, func(n string) bool {
+					return sameValueSyntax(t, o, a, a) && pr.valueCovers(o, n, t, v, a.Policy().Namespace) || pr.isValueExcluded(t, o, a, n, v)
 				})
 			})
-			if excluded && (single(t.Dimension) || i == j) && len(o.Not) > 0 {
-				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoted(t.Values), notName(o)), o.NotField
+			if excluded && (isSingleValued(t.Dimension) || i == j) && len(o.NotValues) > 0 {
+				return fmt.Sprintf("every value of %s (%s) is excluded by %s", t.Name, quoteList(t.Values), negativeFieldName(o)), o.NotField
 			}
-			if j > i && len(o.Values) > 0 && single(t.Dimension) && pr.apart(t, o, a) {
-				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoted(t.Values), o.Name, quoted(o.Values)), o.Field
+			if j > i && len(o.Values) > 0 && isSingleValued(t.Dimension) && pr.constraintsDisjoint(t, o, a) {
+				return fmt.Sprintf("no client matches both %s (%s) and %s (%s)", t.Name, quoteList(t.Values), o.Name, quoteList(o.Values)), o.Field
 			}
 		}
 	}
 	return "", ""
 }
 
-func notName(t *dnf.Test) string {
+func negativeFieldName(t *dnf.Constraint) string {
 	return t.NotField[strings.LastIndexByte(t.NotField, '.')+1:]
 }
 
 // excluded reports whether the one identity v is excluded by n of another form: a principal by its namespace.
-func (pr prover) excluded(t, o *dnf.Test, a *dnf.Alternative, n, v string) bool {
-	r := pr.concrete(t, v)
+func (pr prover) isValueExcluded(t, o *dnf.Constraint, a *dnf.Alternative, n, v string) bool {
+	r := pr.exactRequests(t, v)
 	if r == nil {
 		return false
 	}
 	only := *o
-	only.Values, only.Not = []string{n}, nil
-	return pr.matches(only, a, r) == len(r)
+	only.Values, only.NotValues = []string{n}, nil
+	return pr.countMatches(only, a, r) == len(r)
 }
 
 // apart reports whether no value passes both tests.
-func (pr prover) apart(t, o *dnf.Test, a *dnf.Alternative) bool {
-	return all(t.Values, func(v string) bool {
-		return all(o.Values, func(w string) bool {
-			if r := pr.concrete(t, v); r != nil {
-				return pr.matches(dnf.Test{Name: o.Name, Dimension: o.Dimension, Values: []string{w}}, a, r) == 0
+func (pr prover) constraintsDisjoint(t, o *dnf.Constraint, a *dnf.Alternative) bool {
+	return allMatch(t.Values, func(v string) bool {
+		return allMatch(o.Values, func(w string) bool {
+			if r := pr.exactRequests(t, v); r != nil {
+				return pr.countMatches(dnf.Constraint{Name: o.Name, Dimension: o.Dimension, Values: []string{w}}, a, r) == 0
 			}
-			if r := pr.concrete(o, w); r != nil {
-				return pr.matches(dnf.Test{Name: t.Name, Dimension: t.Dimension, Values: []string{v}}, a, r) == 0
+			if r := pr.exactRequests(o, w); r != nil {
+				return pr.countMatches(dnf.Constraint{Name: t.Name, Dimension: t.Dimension, Values: []string{v}}, a, r) == 0
 			}
-			return sameForm(t, o, a, a) && pr.disjoint(t, v, o, w, a.Object().Namespace)
+			return sameValueSyntax(t, o, a, a) && pr.valuesDisjoint(t, v, o, w, a.Policy().Namespace)
 		})
 	})
 }
 
 // duplicates looks for values that others of their list cover.
-func (l *linter) duplicates(p *policy, d dnf.Dimension, values []string, field string) {
+func (l *linter) checkDuplicateValues(p *policy, d dnf.Dimension, values []string, field string) {
 	if len(values) < 2 {
 		return
 	}
-	var index keys
-	places := map[key][]int{}
+	var index patternIndex
+	places := map[patternKey][]int{}
 	for i, v := range values {
 		if own, ok := index.add(d, v); ok {
 			places[own] = append(places[own], i)
@@ -266,12 +266,12 @@ func (l *linter) duplicates(p *policy, d dnf.Dimension, values []string, field s
 	}
 	for i, v := range values {
 		by := len(values) // the first that covers it
-		index.over(d, v, func(k key) {
+		index.forEachCoveringKey(d, v, func(k patternKey) {
 			for _, j := range places[k] {
 				if j >= by {
 					break
 				}
-				if i != j && covers(d, values[j], v) && (i > j || !covers(d, v, values[j])) {
+				if i != j && patternCovers(d, values[j], v) && (i > j || !patternCovers(d, v, values[j])) {
 					by = j
 				}
 			}
@@ -284,38 +284,38 @@ func (l *linter) duplicates(p *policy, d dnf.Dimension, values []string, field s
 			text = fmt.Sprintf("%q is listed twice", v)
 		}
 		at := fmt.Sprintf("%s[%d]", field, i)
-		l.offer(l.report(p, "duplicate-value", at, text, "check whether the value is needed"), p, at)
+		l.proposeEdit(l.report(p, "duplicate-value", at, text, "check whether the value is needed"), p, at)
 	}
 }
 
 // addUp looks for ALLOW policies of one target of which one says only who and another only what.
-func (l *linter) addUp() {
+func (l *linter) checkAdditiveAllows() {
 	const listed = 5 // others for each policy
-	only := map[*peers]map[string][]*policy{}
+	only := map[*policyGroup]map[string][]*policy{}
 	for _, p := range l.policies {
-		mine := p.only()
-		if !p.allows() || p.dryRun || mine == "" {
+		mine := p.soleSection()
+		if !p.isAllow() || p.dryRun || mine == "" {
 			continue
 		}
 		theirs := map[string]string{"from": "to", "to": "from"}[mine]
-		said := 0
-		for _, list := range l.over(p, p.kind) {
+		reportCount := 0
+		for _, list := range l.enclosingGroups(p, p.actionKey) {
 			if only[list] == nil {
 				only[list] = map[string][]*policy{}
 				for _, o := range list.policies {
-					only[list][o.only()] = append(only[list][o.only()], o)
+					only[list][o.soleSection()] = append(only[list][o.soleSection()], o)
 				}
 			}
 			for _, o := range only[list][theirs] {
-				if said == listed || o.place >= p.place {
+				if reportCount == listed || o.inputOrder >= p.inputOrder {
 					break
 				}
-				if !p.within(o) {
+				if !p.isWithinScopeOf(o) {
 					continue
 				}
-				said++
+				reportCount++
 				l.report(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
-					"ALLOW policy: this one %s; %s %s", p.alone(mine), o.name(), p.alone(theirs)),
+					"ALLOW policy: this one %s; %s %s", p.describePartialRule(mine), o.name(), p.describePartialRule(theirs)),
 					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}
@@ -323,10 +323,10 @@ func (l *linter) addUp() {
 }
 
 // only says that all rules have from alone or to alone.
-func (p *policy) only() string {
+func (p *policy) soleSection() string {
 	out := ""
 	for _, r := range p.Spec.GetRules() {
-		switch has := parts(r); {
+		switch has := ruleSections(r); {
 		case has != "from" && has != "to", out != "" && out != has:
 			return ""
 		default:

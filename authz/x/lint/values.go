@@ -12,95 +12,95 @@ import (
 )
 
 // values looks at each value alone.
-func (l *linter) values() {
+func (l *linter) checkValues() {
 	for _, p := range l.policies {
-		for _, t := range l.tests(p) {
-			each(t, func(v, field string, not bool) {
+		for _, t := range l.constraints(p) {
+			forEachValue(t, func(v, field string, not bool) {
 				others := t.Values
 				if not {
-					others = t.Not
+					others = t.NotValues
 				}
-				l.value(t, at{p, v, field, not, others})
+				l.checkValue(t, fieldValue{p, v, field, not, others})
 			})
-			l.duplicates(p, t.Dimension, t.Values, t.Field)
-			l.duplicates(p, t.Dimension, t.Not, t.NotField)
-			l.ranges(p, t.Dimension, t.Values, t.Field)
-			l.ranges(p, t.Dimension, t.Not, t.NotField)
-			l.lists(p, t)
+			l.checkDuplicateValues(p, t.Dimension, t.Values, t.Field)
+			l.checkDuplicateValues(p, t.Dimension, t.NotValues, t.NotField)
+			l.checkIPRanges(p, t.Dimension, t.Values, t.Field)
+			l.checkIPRanges(p, t.Dimension, t.NotValues, t.NotField)
+			l.checkConstraint(p, t)
 		}
 	}
 }
 
-func (l *linter) value(t dnf.Test, x at) {
-	if x.v == "" {
+func (l *linter) checkValue(t dnf.Constraint, x fieldValue) {
+	if x.value == "" {
 		return // refused as invalid
 	}
 	switch t.Name {
 	case "principals", "source.principal":
-		l.principal(x)
+		l.checkPrincipal(x)
 	case "namespaces", "source.namespace":
-		l.namespace(x)
+		l.checkNamespace(x)
 	case "serviceAccounts", "source.serviceAccount":
-		l.serviceAccount(x)
+		l.checkServiceAccount(x)
 	case "requestPrincipals", "request.auth.principal":
-		l.requestPrincipal(x)
+		l.checkRequestPrincipal(x)
 	}
 	switch t.Dimension.Kind {
 	case dnf.Method:
-		l.method(x)
+		l.checkMethod(x)
 	case dnf.Path:
-		l.path(x)
+		l.checkPath(x)
 	case dnf.Host:
-		l.host(x)
+		l.checkHost(x)
 	case dnf.Port:
-		l.port(x)
-	case dnf.Head, dnf.Claim, dnf.ServerName:
-		l.middle(x)
+		l.checkPort(x)
+	case dnf.Header, dnf.Claim, dnf.ServerName:
+		l.checkInnerWildcard(x)
 	}
 }
 
 // at is a value with its place.
-type at struct {
-	p     *policy
-	v     string
-	field string
-	not   bool // of a list of exceptions
-	list  []string
+type fieldValue struct {
+	policy   *policy
+	value    string
+	field    string
+	negated  bool // of a list of exceptions
+	siblings []string
 }
 
-func (x at) report(l *linter, rule, text, hint string) bool {
-	return l.report(x.p, rule, x.field, text, hint)
+func (x fieldValue) report(l *linter, rule, text, hint string) bool {
+	return l.report(x.policy, rule, x.field, text, hint)
 }
 
 // instead reports a value, and offers others in its place.
-func (x at) instead(l *linter, rule, text string, values ...string) {
+func (x fieldValue) reportWithReplacement(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.field, values}
-	l.offer(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"), x.p, x.field, values...)
+	l.proposeEdit(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"), x.policy, x.field, values...)
 }
 
 // consequence says what comes of a value that never matches.
-func (x at) consequence() string {
-	if x.not {
+func (x fieldValue) consequence() string {
+	if x.negated {
 		return "so the exception has no effect"
 	}
 	switch {
-	case x.p.allows():
+	case x.policy.isAllow():
 		return "so this value allows nothing"
-	case x.p.denies():
+	case x.policy.isDeny():
 		return "so this value denies nothing"
 	}
 	return "so this value has no effect"
 }
 
 // middle reports a star that is not at an end. Only namespaces have wildcards within.
-func (l *linter) middle(x at) bool {
-	v := x.v
+func (l *linter) checkInnerWildcard(x fieldValue) bool {
+	v := x.value
 	inner := strings.TrimSuffix(strings.TrimPrefix(v, "*"), "*")
 	both := len(v) > 1 && strings.HasPrefix(v, "*") && strings.HasSuffix(v, "*")
 	if strings.Contains(v, "{*}") || strings.Contains(v, "{**}") || !strings.Contains(inner, "*") && !both {
 		return false
 	}
-	if some(x.list, func(o string) bool {
+	if anyMatch(x.siblings, func(o string) bool {
 		return o != v && strings.HasSuffix(o, "*") && strings.HasPrefix(v, strings.TrimSuffix(o, "*"))
 	}) {
 		return true // another value does what this one was to do, which duplicates says
@@ -109,8 +109,8 @@ func (l *linter) middle(x at) bool {
 	if both {
 		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v, x.consequence())
 	}
-	if as := template(v); as != "" {
-		x.instead(l, "middle-wildcard", text, as)
+	if as := wildcardsToTemplate(v); as != "" {
+		x.reportWithReplacement(l, "middle-wildcard", text, as)
 	} else {
 		x.report(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
 	}
@@ -118,7 +118,7 @@ func (l *linter) middle(x at) bool {
 }
 
 // template is one for a path in which stars stand for whole segments: /a/*/b, /a/**. There is none for parts of segments.
-func template(v string) string {
+func wildcardsToTemplate(v string) string {
 	if !strings.HasPrefix(v, "/") {
 		return ""
 	}
@@ -140,31 +140,31 @@ func template(v string) string {
 }
 
 // name is what Kubernetes allows, with wildcards.
-var name = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
+var namePattern = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
-func (l *linter) principal(x at) {
-	v := x.v
+func (l *linter) checkPrincipal(x fieldValue) {
+	v := x.value
 	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.consequence())
-	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" + x.p.Namespace + "/sa/web"
+	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" + x.policy.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
-	_, address := prefix(v)
+	_, address := parseCIDR(v)
 	switch {
 	case address:
 		x.report(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.consequence()), "move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.instead(l, "principal-form", fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.consequence()), strings.TrimPrefix(v, "spiffe://"))
+		x.reportWithReplacement(l, "principal-form", fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.consequence()), strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
 	case strings.HasPrefix(v, "system:serviceaccount:"):
 		if f := strings.Split(v, ":"); len(f) == 4 {
-			x.instead(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
+			x.reportWithReplacement(l, "principal-form", never, "cluster.local/ns/"+f[2]+"/sa/"+f[3])
 		} else {
 			x.report(l, "principal-form", never, form)
 		}
 		return
-	case l.middle(x):
+	case l.checkInnerWildcard(x):
 		return
 	}
 	if strings.HasPrefix(v, "*") {
@@ -182,42 +182,42 @@ func (l *linter) principal(x at) {
 	if strings.HasSuffix(v, "*") {
 		switch {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
-			x.instead(l, "principal-form", never, l.set.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
+			x.reportWithReplacement(l, "principal-form", never, l.set.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
 			x.report(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v), "to match a single namespace, "+
 				"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
 		default:
-			l.trustDomain(x, parts[0])
+			l.checkTrustDomain(x, parts[0])
 		}
 		return
 	}
 	switch {
-	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" && name.MatchString(parts[2]) && name.MatchString(parts[4]):
-		l.trustDomain(x, parts[0])
+	case len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" && parts[0] != "" && namePattern.MatchString(parts[2]) && namePattern.MatchString(parts[4]):
+		l.checkTrustDomain(x, parts[0])
 	case len(parts) == 4 && parts[0] == "ns" && parts[2] == "sa":
-		x.instead(l, "principal-form", never, "cluster.local/"+v)
+		x.reportWithReplacement(l, "principal-form", never, "cluster.local/"+v)
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
-		x.instead(l, "principal-form", never, "cluster.local"+v)
-	case len(parts) == 2 && name.MatchString(parts[0]) && name.MatchString(parts[1]):
+		x.reportWithReplacement(l, "principal-form", never, "cluster.local"+v)
+	case len(parts) == 2 && namePattern.MatchString(parts[0]) && namePattern.MatchString(parts[1]):
 		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
-	case len(parts) == 1 && name.MatchString(v):
+	case len(parts) == 1 && namePattern.MatchString(v):
 		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
-			"cluster.local/ns/%s/sa/%s", x.p.Namespace, v))
+			"cluster.local/ns/%s/sa/%s", x.policy.Namespace, v))
 	default:
 		x.report(l, "principal-form", never, form)
 	}
 }
 
 // trustDomain reports one that is neither the mesh's nor an alias. Unless MeshConfig says it, the mesh's is not known.
-func (l *linter) trustDomain(x at, domain string) {
-	v := x.v
+func (l *linter) checkTrustDomain(x fieldValue, domain string) {
+	v := x.value
 	known := l.set.TrustDomains()
 	if l.set.MeshConfig.GetTrustDomain() == "" || slices.Contains(known, domain) || strings.Contains(domain, "*") {
 		return
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.instead(l, "trust-domain", fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
+			x.reportWithReplacement(l, "trust-domain", fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
 				"only in a full principal, not in a prefix, %s", v, known[0], x.consequence()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
@@ -229,15 +229,15 @@ func (l *linter) trustDomain(x at, domain string) {
 			"of this mesh, add that domain to MeshConfig.trustDomainAliases")
 }
 
-func (l *linter) namespace(x at) {
-	v := x.v
+func (l *linter) checkNamespace(x fieldValue) {
+	v := x.value
 	parts := strings.Split(v, "/")
 	switch {
-	case !name.MatchString(v):
+	case !namePattern.MatchString(v):
 		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.consequence())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
-			x.instead(l, "name-form", text, parts[1])
+			x.reportWithReplacement(l, "name-form", text, parts[1])
 		case len(parts) == 5 && parts[1] == "ns":
 			x.report(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
 				"namespace, use "+parts[2])
@@ -251,27 +251,27 @@ func (l *linter) namespace(x at) {
 	}
 }
 
-func (l *linter) serviceAccount(x at) {
-	v := x.v
+func (l *linter) checkServiceAccount(x fieldValue) {
+	v := x.value
 	parts := strings.Split(v, "/")
-	if len(parts) <= 2 && !strings.Contains(v, "*") && name.MatchString(parts[0]) && name.MatchString(parts[len(parts)-1]) {
+	if len(parts) <= 2 && !strings.Contains(v, "*") && namePattern.MatchString(parts[0]) && namePattern.MatchString(parts[len(parts)-1]) {
 		return
 	}
-	hint := "use <service account> for one in namespace " + x.p.Namespace + ", or <namespace>/<service account>"
+	hint := "use <service account> for one in namespace " + x.policy.Namespace + ", or <namespace>/<service account>"
 	if strings.Contains(v, "*") {
 		hint = "wildcards are not allowed here; use namespaces, or principals such as cluster.local/ns/<namespace>/*"
 	}
 	text := fmt.Sprintf("%q is not a valid service account", v)
 	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" {
-		x.instead(l, "name-form", text, parts[2]+"/"+parts[4])
+		x.reportWithReplacement(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
 		x.report(l, "name-form", text, hint)
 	}
 }
 
-func (l *linter) requestPrincipal(x at) {
-	v := x.v
-	if v == "*" || l.middle(x) || strings.Contains(v, "/") {
+func (l *linter) checkRequestPrincipal(x fieldValue) {
+	v := x.value
+	if v == "*" || l.checkInnerWildcard(x) || strings.Contains(v, "/") {
 		return
 	}
 	if strings.HasPrefix(v, "*") || strings.HasSuffix(v, "*") {
@@ -283,17 +283,17 @@ func (l *linter) requestPrincipal(x at) {
 }
 
 // methods of RFC 9110, RFC 5789 and WebDAV, which nearly all traffic keeps to.
-const methods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK REPORT SEARCH QUERY PURGE "
+const standardMethods = " GET HEAD POST PUT DELETE CONNECT OPTIONS TRACE PATCH PROPFIND PROPPATCH MKCOL COPY MOVE LOCK UNLOCK REPORT SEARCH QUERY PURGE "
 
 // grpcName is a service and its method, as in shop.Stock/List or /shop.Stock/*.
-var grpcName = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
+var grpcMethodPattern = regexp.MustCompile(`^/?[A-Za-z_][A-Za-z0-9_.]*/([A-Za-z0-9_]+|\*)?$`)
 
-func (l *linter) method(x at) {
-	v := x.v
+func (l *linter) checkMethod(x fieldValue) {
+	v := x.value
 	upper := strings.ToUpper(v)
 	switch {
-	case l.middle(x), strings.Contains(v, "*") && !grpcName.MatchString(v):
-	case grpcName.MatchString(v):
+	case l.checkInnerWildcard(x), strings.Contains(v, "*") && !grpcMethodPattern.MatchString(v):
+	case grpcMethodPattern.MatchString(v):
 		x.report(l, "method-form", fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
 			"POST, %s", v, x.consequence()),
 			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
@@ -301,16 +301,16 @@ func (l *linter) method(x at) {
 		x.report(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.consequence()), "list each method as a "+
 			"separate value")
 	case v != upper:
-		l.offer(l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q: methods are case-sensitive before "+
+		l.proposeEdit(l.reportWithSeverity(Warning, x.policy, "method-form", x.field, fmt.Sprintf("%q: methods are case-sensitive before "+
 			"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
-			x.consequence()), "replace with "+upper), x.p, x.field, upper)
-	case !strings.Contains(methods, " "+v+" "):
-		l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
+			x.consequence()), "replace with "+upper), x.policy, x.field, upper)
+	case !strings.Contains(standardMethods, " "+v+" "):
+		l.reportWithSeverity(Warning, x.policy, "method-form", x.field, fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
 	}
 }
 
-func (l *linter) port(x at) {
-	v := x.v
+func (l *linter) checkPort(x fieldValue) {
+	v := x.value
 	n, err := strconv.ParseUint(v, 10, 16)
 	switch {
 	case err != nil && strings.ContainsAny(v, "-,:"):
@@ -325,7 +325,7 @@ func (l *linter) port(x at) {
 }
 
 // ranges looks at a list of addresses.
-func (l *linter) ranges(p *policy, d dnf.Dimension, values []string, field string) {
+func (l *linter) checkIPRanges(p *policy, d dnf.Dimension, values []string, field string) {
 	if d.Kind != dnf.SourceIP && d.Kind != dnf.RemoteIP && d.Kind != dnf.DestinationIP {
 		return
 	}
@@ -336,8 +336,8 @@ func (l *linter) ranges(p *policy, d dnf.Dimension, values []string, field strin
 			continue
 		}
 		if prefix.Masked() != prefix {
-			x := at{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.instead(l, "range-form", fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
+			x := fieldValue{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
+			x.reportWithReplacement(l, "range-form", fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
 				"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())
 		}

@@ -10,10 +10,10 @@ import (
 )
 
 // callers holds what is needed to relate observed traffic to the input.
-type callers struct {
-	pods     map[netip.Addr]*placedWorkload // nil for an address that is ambiguous
-	hosts    map[string][]istio.Object      // ServiceEntries by host
-	cronJobs []CronJob
+type callerIndex struct {
+	podsByIP             map[netip.Addr]*parsedWorkload // nil for an address that is ambiguous
+	serviceEntriesByHost map[string][]istio.Object      // ServiceEntries by host
+	cronJobs             []CronJob
 }
 
 // A CronJob is a caller that runs on a schedule.
@@ -24,45 +24,45 @@ type CronJob struct {
 }
 
 // addCaller records the addresses of a Pod or the schedule of a CronJob.
-func (c *callers) addCaller(o *object, w placedWorkload) {
+func (c *callerIndex) addCaller(o *object, w parsedWorkload) {
 	if o.Kind == "CronJob" {
 		if suspend := o.Spec.get("suspend"); suspend == nil || !strings.EqualFold(suspend.text, "true") {
-			c.cronJobs = append(c.cronJobs, CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.str("schedule")})
+			c.cronJobs = append(c.cronJobs, CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.stringField("schedule")})
 		}
 	}
 	// A pod on the host network shares its address, and a finished pod's address may
 	// have been reused.
 	status := o.node.get("status")
-	if phase := status.str("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" || phase == "Failed" {
+	if phase := status.stringField("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" || phase == "Failed" {
 		return
 	}
-	addresses := []string{status.str("podIP")}
+	addresses := []string{status.stringField("podIP")}
 	for _, item := range status.get("podIPs").elements() {
-		addresses = append(addresses, item.str("ip"))
+		addresses = append(addresses, item.stringField("ip"))
 	}
 	for _, text := range addresses {
 		ip, err := netip.ParseAddr(text)
 		if err != nil {
 			continue // The pod has no address yet.
 		}
-		if c.pods == nil {
-			c.pods = map[netip.Addr]*placedWorkload{}
+		if c.podsByIP == nil {
+			c.podsByIP = map[netip.Addr]*parsedWorkload{}
 		}
-		if other, ok := c.pods[ip]; !ok {
-			c.pods[ip] = &w
+		if other, ok := c.podsByIP[ip]; !ok {
+			c.podsByIP[ip] = &w
 		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
-			c.pods[ip] = nil
+			c.podsByIP[ip] = nil
 		}
 	}
 }
 
-func (c *callers) addHosts(serviceEntry istio.Object, hosts []string) {
-	if c.hosts == nil {
-		c.hosts = map[string][]istio.Object{}
+func (c *callerIndex) addHosts(serviceEntry istio.Object, hosts []string) {
+	if c.serviceEntriesByHost == nil {
+		c.serviceEntriesByHost = map[string][]istio.Object{}
 	}
 	for _, host := range hosts {
-		if host = strings.ToLower(host); !slices.Contains(c.hosts[host], serviceEntry) {
-			c.hosts[host] = append(c.hosts[host], serviceEntry)
+		if host = strings.ToLower(host); !slices.Contains(c.serviceEntriesByHost[host], serviceEntry) {
+			c.serviceEntriesByHost[host] = append(c.serviceEntriesByHost[host], serviceEntry)
 		}
 	}
 }
@@ -84,8 +84,8 @@ func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
 // PrincipalAt returns the identity of the Pod with the given address. It returns ""
 // if the input has no such Pod, has several, or shows that it is not in the mesh.
 func (s *Set) PrincipalAt(address netip.Addr) string {
-	w := s.mesh.callers.pods[address.Unmap()]
-	if w == nil || s.mesh.mode(w) == istio.NotInMesh {
+	w := s.mesh.callers.podsByIP[address.Unmap()]
+	if w == nil || s.mesh.dataplaneMode(w) == istio.NotInMesh {
 		return ""
 	}
 	return s.Principal(w.Namespace, w.ServiceAccount)
@@ -95,7 +95,7 @@ func (s *Set) PrincipalAt(address netip.Addr) string {
 // one in the given namespace is preferred. It reports false if there is none or if
 // the choice is ambiguous.
 func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
-	all := s.mesh.callers.hosts[host]
+	all := s.mesh.callers.serviceEntriesByHost[host]
 	if len(all) > 1 {
 		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
 	}

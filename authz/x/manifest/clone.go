@@ -14,7 +14,7 @@ import (
 func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
 	c := &Set{
 		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
-		Mesh: s.Mesh, MeshConfig: s.MeshConfig, unnamed: s.unnamed, mesh: s.mesh,
+		Mesh: s.Mesh, MeshConfig: s.MeshConfig, missingNamespace: s.missingNamespace, mesh: s.mesh,
 	}
 	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
 	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)

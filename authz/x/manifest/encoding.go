@@ -25,17 +25,17 @@ func toUTF8(data []byte) ([]byte, error) {
 		for i := 0; i < len(data); i += 2 {
 			units = append(units, order.Uint16(data[i:]))
 		}
-		return withLineFeeds(bytes.TrimPrefix([]byte(string(utf16.Decode(units))), []byte("\ufeff"))), nil
+		return normalizeLineEndings(bytes.TrimPrefix([]byte(string(utf16.Decode(units))), []byte("\ufeff"))), nil
 	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	if !utf8.Valid(data) {
 		return nil, errors.New("unsupported text encoding: save the file as UTF-8")
 	}
-	return withLineFeeds(data), nil
+	return normalizeLineEndings(data), nil
 }
 
 // withLineFeeds mends a text whose lines end in CR alone. YAML takes that, but documents are found, and lines counted, by LF.
-func withLineFeeds(text []byte) []byte {
+func normalizeLineEndings(text []byte) []byte {
 	if bytes.IndexByte(text, '\n') >= 0 {
 		return text
 	}
@@ -43,4 +43,4 @@ func withLineFeeds(text []byte) []byte {
 }
 
 // Text returns the text of a file as people save it, in UTF-8 or UTF-16, as UTF-8 without a byte order mark.
-func Text(data []byte) ([]byte, error) { return toUTF8(data) }
+func DecodeText(data []byte) ([]byte, error) { return toUTF8(data) }

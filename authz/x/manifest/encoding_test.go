@@ -8,8 +8,8 @@ import (
 )
 
 // What Windows saves reads the same; a byte that is not UTF-8 is named, in JSON as in YAML.
-func TestEncodings(t *testing.T) {
-	text := named("one") + "# ü, 一\n"
+func TestReadTextEncodings(t *testing.T) {
+	text := policyNamed("one") + "# ü, 一\n"
 	var utf16le, utf16be []byte
 	for _, unit := range utf16.Encode([]rune("\ufeff" + text)) {
 		utf16le = binary.LittleEndian.AppendUint16(utf16le, unit)
@@ -32,7 +32,7 @@ func TestEncodings(t *testing.T) {
 }
 
 // What a copy from an editor or a web page leaves behind is named; the YAML parser's own message does not say it.
-func TestPasted(t *testing.T) {
+func TestPasteArtifactsAreDiagnosed(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: shop}\nspec:\n  action: DENY\n  rules: [{}]\n"
 	for _, c := range []struct{ text, want string }{
 		{strings.Replace(policy, "  action", "\taction", 1), "p.yaml:5: document 1: invalid YAML: the line is " +

@@ -12,14 +12,14 @@ import (
 
 // Each fixture begins with prose. Then come cases: the files of one input as sections `-- name --`, and after `-- result --` the
 // errors, or what the set is. A line `-- case: … --` begins the next one.
-func TestFixtures(t *testing.T) {
+func TestReadFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		var out strings.Builder
 		var sources []Source
 		skipping := false
 		finish := func() {
 			if sources != nil {
-				out.WriteString("-- result --\n" + result(sources))
+				out.WriteString("-- result --\n" + readAndDescribe(sources))
 			}
 			sources = nil
 		}
@@ -52,27 +52,27 @@ func TestFixtures(t *testing.T) {
 	})
 }
 
-func result(sources []Source) string {
+func readAndDescribe(sources []Source) string {
 	set, err := Read(sources, Options{})
 	if err != nil {
 		return err.Error() + "\n"
 	}
-	return describe(set)
+	return describeSet(set)
 }
 
-func describe(s *Set) string {
+func describeSet(s *Set) string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		line("%s: policy %s/%s %s", p.At(""), p.Namespace, p.Name, p.Spec.GetAction())
+		line("%s: policy %s/%s %s", p.PlaceOf(""), p.Namespace, p.Name, p.Spec.GetAction())
 		for j := range p.Spec.GetRules() {
-			line("  rule %d at line %d", j, p.At(fmt.Sprintf("spec.rules[%d]", j)).Line)
+			line("  rule %d at line %d", j, p.PlaceOf(fmt.Sprintf("spec.rules[%d]", j)).Line)
 		}
 	}
 	for i := range s.Authentications {
 		a := &s.Authentications[i]
-		line("%s: authentication %s/%s", a.At(""), a.Namespace, a.Name)
+		line("%s: authentication %s/%s", a.PlaceOf(""), a.Namespace, a.Name)
 	}
 	for _, g := range s.Mesh.Gateways {
 		line("gateway %s/%s %s %s", g.Namespace, g.Name, g.Class, g.For)
@@ -89,9 +89,9 @@ func describe(s *Set) string {
 	}
 	for i := range s.Chains {
 		c := &s.Chains[i]
-		line("%s: chain %s http %v path %+v", c.Where, c, c.HTTP, c.Path)
+		line("%s: chain %s http %v path %+v", c.Place, c, c.HTTP, c.PathOptions)
 		for _, f := range c.Filters {
-			line("  %d %s %s rbac %v", f.Where.Line, f.Name, f.Type, f.HTTP != nil || f.Network != nil)
+			line("  %d %s %s rbac %v", f.Place.Line, f.Name, f.Type, f.HTTP != nil || f.Network != nil)
 		}
 		if _, err := c.Compile(); err != nil {
 			line("  %v", err)

@@ -16,10 +16,10 @@ import (
 const fluxGroup = "kustomize.toolkit.fluxcd.io/"
 
 // application is a directory that Flux applies, with its targetNamespace.
-type application struct{ dir, namespace string }
+type fluxTarget struct{ dir, namespace string }
 
 // absolute returns the key under which the walker tracks a path.
-func (w *walker) absolute(path string) string {
+func (w *walker) absPath(path string) string {
 	if filepath.IsAbs(path) {
 		return filepath.Clean(path)
 	}
@@ -27,9 +27,9 @@ func (w *walker) absolute(path string) string {
 }
 
 // excludes reports whether the caller excluded a path or one of its parents.
-func (w *walker) excludes(path string) bool {
+func (w *walker) isExcludedOrInExcludedDir(path string) bool {
 	for ; filepath.Dir(path) != path && filepath.Base(path) != ".."; path = filepath.Dir(path) {
-		if w.leavesOut(path) {
+		if w.isExcluded(path) {
 			return true
 		}
 	}
@@ -39,10 +39,10 @@ func (w *walker) excludes(path string) bool {
 // followReferences adds everything that the files found so far refer to. Both
 // lists grow while it runs.
 func (w *walker) followReferences(root string) {
-	for files, dirs := 0, 0; files < len(w.found) || dirs < len(w.kustomizations); {
-		if files < len(w.found) {
-			name := w.found[files].name
-			w.followFlux(root, name, filepath.Dir(name), readSmall(name))
+	for files, dirs := 0, 0; files < len(w.foundFiles) || dirs < len(w.kustomizations); {
+		if files < len(w.foundFiles) {
+			name := w.foundFiles[files].name
+			w.followFlux(root, name, filepath.Dir(name), readFileWithinLimit(name))
 			files++
 			continue
 		}
@@ -51,11 +51,11 @@ func (w *walker) followReferences(root string) {
 		for _, e := range resourcesOf(readKustomization(dir)) {
 			path := filepath.Join(dir, e.text)
 			switch info, err := os.Stat(path); {
-			case err != nil || w.excludes(path):
+			case err != nil || w.isExcludedOrInExcludedDir(path):
 			case info.IsDir():
-				w.directory(path)
+				w.walkDir(path)
 			default:
-				w.find(path, info.Size())
+				w.addFoundFile(path, info.Size())
 			}
 		}
 	}
@@ -72,42 +72,42 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 	if !w.reader.options.Repository || !bytes.Contains(text, []byte(fluxGroup)) {
 		return
 	}
-	for _, d := range parse(Source{Name: file, Data: text}).documents {
-		if d.str("kind") != "Kustomization" || !strings.HasPrefix(d.str("apiVersion"), fluxGroup) {
+	for _, d := range parseSource(Source{Name: file, Data: text}).documents {
+		if d.stringField("kind") != "Kustomization" || !strings.HasPrefix(d.stringField("apiVersion"), fluxGroup) {
 			continue
 		}
 		spec := d.get("spec")
-		namespace, source := spec.str("targetNamespace"), spec.get("sourceRef")
-		w.add(func(r *reader) { r.recordVariables(spec.get("postBuild").get("substitute")) })
+		namespace, source := spec.stringField("targetNamespace"), spec.get("sourceRef")
+		w.enqueue(func(r *reader) { r.recordVariables(spec.get("postBuild").get("substitute")) })
 		w.skipPatches(file, "", namespace, spec)
-		target := w.resolveFluxPath(root, dir, spec.str("path"))
+		target := w.resolveFluxPath(root, dir, spec.stringField("path"))
 		if target == "" {
-			k := Skip{
-				File: file, Line: d.at.Line, scopes: []skipScope{{namespace: literal(namespace)}},
-				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.str("path"), "./") + " is not in this repository",
+			k := SkippedInput{
+				File: file, Line: d.place.Line, scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
+				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.stringField("path"), "./") + " is not in this repository",
 			}
-			if source.str("kind") == "GitRepository" && source.str("name") == "flux-system" {
+			if source.stringField("kind") == "GitRepository" && source.stringField("name") == "flux-system" {
 				// If the top of the path exists, the input has the repository, and
 				// Flux has nothing to apply either.
-				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.str("path"), "/"))), "/")
-				if placeholder.MatchString(spec.str("path")) || w.resolveFluxPath(root, dir, top) == "" {
-					k.Content = ContentUnknown
+				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.stringField("path"), "/"))), "/")
+				if placeholderPattern.MatchString(spec.stringField("path")) || w.resolveFluxPath(root, dir, top) == "" {
+					k.Impact = ImpactUnknown
 				}
 			} else if namespace != "" {
-				k.Content = ContentUnknown
+				k.Impact = ImpactUnknown
 			}
-			if filepath.Clean(spec.str("path")) != "." || source.str("name") != "flux-system" {
-				w.add(func(r *reader) { r.skip(k, spec.json()) })
+			if filepath.Clean(spec.stringField("path")) != "." || source.stringField("name") != "flux-system" {
+				w.enqueue(func(r *reader) { r.recordSkipped(k, spec.toJSON()) })
 			}
 			continue
 		}
-		app := application{w.absolute(target), namespace}
-		if w.applied[app] || w.excludes(target) || w.leavesOut(target+builtSuffix) {
+		app := fluxTarget{w.absPath(target), namespace}
+		if w.fluxTargets[app] || w.isExcludedOrInExcludedDir(target) || w.isExcluded(target+kustomizeOutputSuffix) {
 			continue
 		}
-		w.applied[app] = true
-		if w.walked[app.dir] || !w.build(root, target, namespace) {
-			w.directory(target)
+		w.fluxTargets[app] = true
+		if w.walkedDirs[app.dir] || !w.buildKustomization(root, target, namespace) {
+			w.walkDir(target)
 		}
 	}
 }
@@ -124,12 +124,12 @@ func (w *walker) resolveFluxPath(root, dir, path string) string {
 	}
 	found := ""
 	for {
-		abs := w.absolute(dir)
+		abs := w.absPath(dir)
 		if info, err := os.Stat(filepath.Join(dir, path)); err == nil && info.IsDir() {
 			found = filepath.Join(dir, path)
 		}
 		_, err := os.Stat(filepath.Join(dir, ".git"))
-		belowRoot := strings.HasPrefix(abs, w.absolute(root)+string(filepath.Separator))
+		belowRoot := strings.HasPrefix(abs, w.absPath(root)+string(filepath.Separator))
 		if err == nil || filepath.Dir(abs) == abs || found != "" && !belowRoot {
 			return found
 		}
@@ -142,20 +142,20 @@ func (w *walker) resolveFluxPath(root, dir, path string) string {
 // As in kustomize, the outermost setting wins.
 func (w *walker) namespacesOfFiles() map[string][]string {
 	namespaces := map[string][]string{}
-	visited := map[application]bool{}
+	visited := map[fluxTarget]bool{}
 	var visit func(path, namespace string)
 	visit = func(path, namespace string) {
-		if visited[application{path, namespace}] {
+		if visited[fluxTarget{path, namespace}] {
 			return
 		}
-		visited[application{path, namespace}] = true
-		if !w.walked[path] {
+		visited[fluxTarget{path, namespace}] = true
+		if !w.walkedDirs[path] {
 			namespaces[path] = append(namespaces[path], namespace)
 			return
 		}
 		if k := readKustomization(path); k != nil {
 			for _, e := range resourcesOf(k) {
-				visit(filepath.Join(path, e.text), cmp.Or(namespace, k.str("namespace")))
+				visit(filepath.Join(path, e.text), cmp.Or(namespace, k.stringField("namespace")))
 			}
 			return
 		}
@@ -165,18 +165,18 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 		}
 	}
 	referenced := map[string]bool{}
-	for app := range w.applied {
+	for app := range w.fluxTargets {
 		referenced[app.dir] = true
 		visit(app.dir, app.namespace)
 	}
 	for _, dir := range w.kustomizations {
 		for _, e := range resourcesOf(readKustomization(dir)) {
-			referenced[w.absolute(filepath.Join(dir, e.text))] = true
+			referenced[w.absPath(filepath.Join(dir, e.text))] = true
 		}
 	}
 	for _, dir := range w.kustomizations {
-		if !referenced[w.absolute(dir)] {
-			visit(w.absolute(dir), "")
+		if !referenced[w.absPath(dir)] {
+			visit(w.absPath(dir), "")
 		}
 	}
 	for _, list := range namespaces {
@@ -187,13 +187,13 @@ func (w *walker) namespacesOfFiles() map[string][]string {
 
 // noteUnlisted records a policy file that the kustomization next to it does not
 // list. The file is still read, because it may be applied in another way.
-func (w *walker) noteUnlisted(file string) {
-	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil || !hasPolicies(readSmall(file)) {
+func (w *walker) recordUnlisted(file string) {
+	if !w.reader.options.Repository || readKustomization(filepath.Dir(file)) == nil || !hasPolicies(readFileWithinLimit(file)) {
 		return
 	}
-	w.add(func(r *reader) {
-		r.skip(Skip{
-			File: file, Content: ContentTopology,
+	w.enqueue(func(r *reader) {
+		r.recordSkipped(SkippedInput{
+			File: file, Impact: ImpactTopology,
 			Reason: "is not listed in its kustomization, so it may not be applied; its policies were evaluated anyway",
 		}, []byte(filepath.Base(file)))
 	})
@@ -201,23 +201,23 @@ func (w *walker) noteUnlisted(file string) {
 
 // relocated returns a copy of an object in the namespace that a kustomization
 // sets. Like kustomize, it renames a Namespace.
-func relocated(n *node, namespace string) *node {
+func withNamespace(n *node, namespace string) *node {
 	field := "namespace"
-	if n.str("kind") == "Namespace" {
+	if n.stringField("kind") == "Namespace" {
 		field = "name"
 	}
 	metadata := n.get("metadata")
-	if namespace == "" || metadata == nil || metadata.kind != isObject {
+	if namespace == "" || metadata == nil || metadata.kind != kindObject {
 		return n
 	}
-	return withMember(n, "metadata", withMember(metadata, field, &node{line: metadata.line, kind: isText, text: namespace}))
+	return withMember(n, "metadata", withMember(metadata, field, &node{line: metadata.line, kind: kindString, text: namespace}))
 }
 
 // withMember returns a copy of an object in which a member has another value.
 func withMember(n *node, name string, value *node) *node {
 	out := *n
-	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m member) bool { return m.name == name })
-	out.members = append(out.members, member{name, value.line, value})
+	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool { return m.name == name })
+	out.members = append(out.members, objectMember{name, value.line, value})
 	return &out
 }
 
@@ -230,22 +230,22 @@ func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) 
 	}
 	for _, field := range append([]string{"replacements", "transformers"}, patchFields...) {
 		for _, patch := range k.get(field).elements() {
-			skip := Skip{
-				File: file, Line: patch.line, Content: ContentPolicy, overlay: dir,
-				scopes: []skipScope{{namespace: literal(namespace)}},
+			skip := SkippedInput{
+				File: file, Line: patch.line, Impact: ImpactPolicy, overlay: dir,
+				scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
 				Reason: "is a patch for a policy and was not applied; pass the output of `flux build` instead",
 			}
-			text := patch.json()
+			text := patch.toJSON()
 			if path := filepath.Join(dir, patchFile(patch)); dir != "" {
 				skip.Reason = "is a patch for a policy and was not applied; pass the output of `kubectl kustomize " +
 					dir + "`, or use --variant " + dir + " if all its resources are local"
-				if data := readSmall(path); data != nil {
+				if data := readFileWithinLimit(path); data != nil {
 					skip.File, skip.Line, text = path, 0, append(text, data...)
 				}
 			}
-			if concernsSecurity.Match(text) && !w.leavesOut(skip.File) {
+			if securityKindPattern.Match(text) && !w.isExcluded(skip.File) {
 				found = true
-				w.add(func(r *reader) { r.skip(skip, text) })
+				w.enqueue(func(r *reader) { r.recordSkipped(skip, text) })
 			}
 		}
 	}
@@ -256,25 +256,25 @@ func (w *walker) skipPatches(file, dir, namespace string, k *node) (found bool) 
 // outside the repository. Such resources count as possible policies if the
 // caller named the directory, if it patches policies or if it sets a namespace.
 func (w *walker) skipUnavailable(file, dir string, k *node, patchesPolicies bool) {
-	if !w.reader.options.Repository || w.leavesOut(file) {
+	if !w.reader.options.Repository || w.isExcluded(file) {
 		return
 	}
-	namespace := k.str("namespace")
+	namespace := k.stringField("namespace")
 	for _, e := range slices.Concat(resourcesOf(k), k.get("helmCharts").elements()) {
 		name := e.text
-		if e.kind == isObject {
-			name = "the Helm chart " + e.str("name")
+		if e.kind == kindObject {
+			name = "the Helm chart " + e.stringField("name")
 		} else if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
 			continue
 		}
-		skip := Skip{
-			File: file, Line: e.line, scopes: []skipScope{{namespace: literal(namespace)}},
+		skip := SkippedInput{
+			File: file, Line: e.line, scopes: []skipScope{{namespace: literalOrEmpty(namespace)}},
 			Reason: "refers to " + name + ", which is not available locally; pass the output of `kubectl kustomize " +
 				dir + "` instead",
 		}
-		if patchesPolicies || namespace != "" || w.reader.roots[filepath.Clean(dir)] {
-			skip.Content = ContentUnknown
+		if patchesPolicies || namespace != "" || w.reader.inputPaths[filepath.Clean(dir)] {
+			skip.Impact = ImpactUnknown
 		}
-		w.add(func(r *reader) { r.skip(skip, e.json()) })
+		w.enqueue(func(r *reader) { r.recordSkipped(skip, e.toJSON()) })
 	}
 }

@@ -12,42 +12,42 @@ import (
 
 var (
 	// controlLine matches a line with only a template action that prints nothing.
-	controlLine = regexp.MustCompile(`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
+	controlLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{-? *(if|else|end|with|range|/\*|\$\w+ :?=)[^}]*\}\}[ \t\r]*$`)
 	// outputLine matches a line with only an action that can print any YAML.
-	outputLine = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
+	outputLinePattern = regexp.MustCompile(`(?m)^[ \t]*\{\{.*\}\}[ \t\r]*$`)
 	// valuesKey matches a use of .Values and captures the top-level key.
-	valuesKey = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
+	valuesKeyPattern = regexp.MustCompile(`\.Values(?:\.(\w+))?`)
 )
 
 // templateScopes finds out what the policies in a template can apply to, by
 // parsing it without its actions. It returns nil if that fails.
 func (r *reader) templateScopes(text []byte) []skipScope {
-	if ytt.Match(text) {
+	if yttPattern.Match(text) {
 		return nil
 	}
 	var scopes []skipScope
-	documents, _ := Split(text)
+	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
 		if !hasPolicies(d) {
 			continue
 		}
-		d = controlLine.ReplaceAll(d, nil)
-		open := outputLine.Match(d)
-		d = placeholder.ReplaceAllLiteral(outputLine.ReplaceAll(d, nil), []byte("$(VALUE)"))
+		d = controlLinePattern.ReplaceAll(d, nil)
+		open := outputLinePattern.Match(d)
+		d = placeholderPattern.ReplaceAllLiteral(outputLinePattern.ReplaceAll(d, nil), []byte("$(VALUE)"))
 		valid := true
-		p := parser{failed: func(int, string) { valid = false }}
-		n := p.yaml(d)
-		if !valid || !isSecurity(n.str("kind")) {
+		p := parser{onError: func(int, string) { valid = false }}
+		n := p.parseYAML(d)
+		if !valid || !isSecurityKind(n.stringField("kind")) {
 			return nil
 		}
-		scope := scopeOf(n)
+		scope := skipScopeOf(n)
 		if open { // The action may print more targets.
 			scope.services = nil
 		}
 		if bytes.Contains(text, []byte("{{")) && scope.action != "" {
 			scope.action = "ALLOW" // The action field may be conditional.
 		}
-		scope.namespace = literal(cmp.Or(r.appliedTo, scope.namespace))
+		scope.namespace = literalOrEmpty(cmp.Or(r.namespaceOverride, scope.namespace))
 		scopes = append(scopes, scope)
 	}
 	return scopes
@@ -68,12 +68,12 @@ func chartInputs(file string, template []byte) []byte {
 		inputs = bytes.Join(readMatching(dir, "_*"), nil)
 	}
 	keys := map[string]bool{}
-	for _, m := range valuesKey.FindAllSubmatch(slices.Concat(template, inputs), -1) {
+	for _, m := range valuesKeyPattern.FindAllSubmatch(slices.Concat(template, inputs), -1) {
 		keys[string(m[1])] = true
 	}
 	for _, text := range readMatching(filepath.Dir(dir), "*values*") {
-		p := parser{failed: func(int, string) {}}
-		values := p.yaml(text)
+		p := parser{onError: func(int, string) {}}
+		values := p.parseYAML(text)
 		if values == nil || keys[""] {
 			inputs = append(inputs, text...)
 			continue
@@ -92,15 +92,15 @@ func readMatching(dir, pattern string) (texts [][]byte) {
 	entries, _ := os.ReadDir(dir) //nolint:errcheck // The walker reports unreadable directories.
 	for _, e := range entries {
 		if ok, err := filepath.Match(pattern, e.Name()); ok && err == nil {
-			texts = append(texts, readSmall(filepath.Join(dir, e.Name())))
+			texts = append(texts, readFileWithinLimit(filepath.Join(dir, e.Name())))
 		}
 	}
 	return texts
 }
 
 // readSmall returns the text of a regular file within the input limit, or nil.
-func readSmall(path string) []byte {
-	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxInput {
+func readFileWithinLimit(path string) []byte {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() || info.Size() > maxInputBytes {
 		return nil
 	}
 	data, err := os.ReadFile(path)
@@ -114,51 +114,51 @@ func readSmall(path string) []byte {
 }
 
 // otherIstioChart matches the charts around Istio that do not install istiod.
-var otherIstioChart = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
+var nonIstiodChartPattern = regexp.MustCompile(`ztunnel|gateway|ingress|egress|cni|csr|kiali|(^|-)base$`)
 
 // installsIstiod reports whether a chart's meshConfig value configures the
 // mesh. Other charts, including ztunnel's, have a value of the same name.
 func installsIstiod(chart string) bool {
 	name := filepath.Base(chart)
 	return chart == "" || name == "ambient" || strings.Contains(name, "istiod") ||
-		strings.Contains(chart, "istio") && !otherIstioChart.MatchString(name)
+		strings.Contains(chart, "istio") && !nonIstiodChartPattern.MatchString(name)
 }
 
 // chartOf returns the chart of a Flux HelmRelease or an Argo CD Application.
 func chartOf(spec *node) string {
 	source := spec.get("source")
-	return cmp.Or(spec.get("chart").get("spec").str("chart"), spec.get("chartRef").str("name"),
-		source.str("chart"), source.str("path"))
+	return cmp.Or(spec.get("chart").get("spec").stringField("chart"), spec.get("chartRef").stringField("name"),
+		source.stringField("chart"), source.stringField("path"))
 }
 
 // isOtherChartsValues reports whether a document with a meshConfig key holds
 // the values of a chart that does not install istiod.
-func isOtherChartsValues(file string, n *node) bool {
+func isNonIstiodChartValues(file string, n *node) bool {
 	mesh := n.get("meshConfig")
 	if mesh == nil || n.get("kind") != nil {
 		return false
 	}
-	p := parser{failed: func(int, string) {}}
-	if chart := p.yaml(readSmall(filepath.Join(filepath.Dir(file), "Chart.yaml"))); chart.str("name") != "" {
-		return !installsIstiod(chart.str("name"))
+	p := parser{onError: func(int, string) {}}
+	if chart := p.parseYAML(readFileWithinLimit(filepath.Join(filepath.Dir(file), "Chart.yaml"))); chart.stringField("name") != "" {
+		return !installsIstiod(chart.stringField("name"))
 	}
 	name := filepath.Base(filepath.Dir(file)) + "/" + filepath.Base(file)
-	return !slices.ContainsFunc(mesh.members, isMeshField) ||
+	return !slices.ContainsFunc(mesh.members, isMeshConfigField) ||
 		!strings.Contains(name, "istiod") && strings.Contains(name, "ztunnel")
 }
 
 // embeddedPolicy matches a policy in the values of a release, as in extraObjects.
-var embeddedPolicy = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
+var embeddedPolicyPattern = regexp.MustCompile(`apiVersion\W{1,5}security\.istio\.io`)
 
 // skipEmbedded records policies that a release passes to its chart as values.
-func (r *reader) skipEmbedded(o *object) {
+func (r *reader) skipEmbeddedPolicies(o *object) {
 	if o.Spec == nil || !r.options.Repository {
 		return
 	}
-	if text := o.Spec.json(); embeddedPolicy.Match(text) {
-		at := r.origin(o).At("")
-		r.skip(Skip{
-			File: at.File, Line: at.Line, Content: ContentPolicy,
+	if text := o.Spec.toJSON(); embeddedPolicyPattern.Match(text) {
+		at := r.originOf(o).PlaceOf("")
+		r.recordSkipped(SkippedInput{
+			File: at.File, Line: at.Line, Impact: ImpactPolicy,
 			Reason: "has policies in the Helm values of " + o.String() + "; pass the output of `helm template` instead",
 		}, text)
 	}

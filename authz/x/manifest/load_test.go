@@ -9,10 +9,10 @@ import (
 	"testing/iotest"
 )
 
-const onePolicy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %}\n"
+const policyTemplate = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %}\n"
 
 // tree writes files; a name that ends in -> is a symbolic link to what its text names.
-func tree(t *testing.T, files map[string]string) string {
+func writeFileTree(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range files {
@@ -34,15 +34,15 @@ func tree(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-func named(name string) string { return strings.ReplaceAll(onePolicy, "%", name) }
+func policyNamed(name string) string { return strings.ReplaceAll(policyTemplate, "%", name) }
 
 // A directory is read with its subdirectories, by name; hidden files and directories are not, and links are followed, as those
 // of a mounted ConfigMap need it, but not round in circles.
-func TestDirectory(t *testing.T) {
-	dir := tree(t, map[string]string{
-		"b.yaml": named("b"), "a/z.yml": named("z"), "a/b/y.json": `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "y"}}`,
+func TestLoadWalksDirectory(t *testing.T) {
+	dir := writeFileTree(t, map[string]string{
+		"b.yaml": policyNamed("b"), "a/z.yml": policyNamed("z"), "a/b/y.json": `{"apiVersion": "security.istio.io/v1", "kind": "AuthorizationPolicy", "metadata": {"name": "y"}}`,
 		".hidden.yaml": "nonsense: [", ".git/x.yaml": "nonsense: [", "notes.txt": "nonsense: [", "kustomization.yaml": "resources: []",
-		"..data/m.yaml": named("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..", "cases.yaml": "cases:\n- name: x\n",
+		"..data/m.yaml": policyNamed("m"), "m.yaml->": "..data/m.yaml", "a/loop->": "..", "cases.yaml": "cases:\n- name: x\n",
 	})
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
@@ -58,15 +58,15 @@ func TestDirectory(t *testing.T) {
 	if len(set.Ignored) != 3 { // notes.txt, kustomization.yaml, cases.yaml
 		t.Errorf("ignored: %v", set.Ignored)
 	}
-	if p := set.Policies[1].At("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
+	if p := set.Policies[1].PlaceOf("metadata.name"); p.Line != 3 || !strings.HasSuffix(p.File, "a/z.yml") {
 		t.Errorf("at %s", p)
 	}
 }
 
 // Several paths, standard input among them; and everything that is wrong is told at once.
-func TestPaths(t *testing.T) {
-	dir := tree(t, map[string]string{"one.yaml": named("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": ""})
-	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"}, Options{Stdin: strings.NewReader(named("two")), Namespace: "shop"})
+func TestLoadMultiplePathsAndStdin(t *testing.T) {
+	dir := writeFileTree(t, map[string]string{"one.yaml": policyNamed("one"), "bad.json": "{\n \"kind\": 1,\n}", "empty/x.txt": ""})
+	set, err := Load([]string{filepath.Join(dir, "one.yaml"), "-"}, Options{Stdin: strings.NewReader(policyNamed("two")), Namespace: "shop"})
 	if err != nil || len(set.Policies) != 2 || set.Policies[1].Namespace != "shop" {
 		t.Fatalf("%+v %v", set, err)
 	}
@@ -87,7 +87,7 @@ func TestPaths(t *testing.T) {
 }
 
 // Aliases are expanded, though not without bounds.
-func TestAliases(t *testing.T) {
+func TestYAMLAliasesAndInvalidDocuments(t *testing.T) {
 	bomb := "a: &a [x, x, x, x, x, x, x, x, x, x]\n"
 	for c := 'b'; c < 'j'; c++ {
 		bomb += string(c) + ": &" + string(c) + " [" + strings.TrimSuffix(strings.Repeat("*"+string(c-1)+", ", 10), ", ") + "]\n"
@@ -149,51 +149,51 @@ func FuzzRead(f *testing.F) {
 		for i := range set.Chains {
 			_, _ = set.Chains[i].Compile()
 		}
-		_, _ = set.Target(Choice{})
+		_, _ = set.Target(TargetOptions{})
 	})
 }
 
 // What a folder has of other tools is left out, and counted. A Kubernetes object with a mistake is none of that, whatever its kind: it may say who
 // enforces a policy.
-func TestOtherFilesOfAFolder(t *testing.T) {
-	dir := tree(t, map[string]string{"p.yaml": named("one"), "mkdocs.yml": "site_name: docs", "notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x", "svc.yaml": "{{ if .x }}\nkind: Service\n{{ end }}",
+func TestLoadOmitsFilesOfOtherTools(t *testing.T) {
+	dir := writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "mkdocs.yml": "site_name: docs", "notes.yaml": "\tnot: yaml", "model.yaml": "apiVersion: serving.example/v1\nkind: Model\nimage: {user}/x", "svc.yaml": "{{ if .x }}\nkind: Service\n{{ end }}",
 		"snippet.yaml": "kind: Namespace\nmetadata: {name: shop}"}) // which kubectl does not take
-	if set, err := Load([]string{dir}, Options{}); err != nil || set.LeftOut != 5 || len(set.Policies) != 1 {
+	if set, err := Load([]string{dir}, Options{}); err != nil || set.OmittedCount != 5 || len(set.Policies) != 1 {
 		t.Errorf("%+v %v", set, err)
 	}
 	for name, text := range map[string]string{
 		"a Service that is not YAML": "apiVersion: v1\nkind: Service\n\tmetadata: {name: a}",
 		"no kind":                    "metadata: {name: read}\nspec: {rules: []}",
 	} {
-		if _, err := Load([]string{tree(t, map[string]string{"p.yaml": named("one"), "wrong.yaml": text})}, Options{}); err == nil {
+		if _, err := Load([]string{writeFileTree(t, map[string]string{"p.yaml": policyNamed("one"), "wrong.yaml": text})}, Options{}); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}
 }
 
 // A repository has what no cluster gets as it is: patches anywhere, charts and their values, and objects in several versions.
-func TestRepository(t *testing.T) {
+func TestLoadRepositoryWithPatchesAndCharts(t *testing.T) {
 	deployment := func(app string) string {
 		return "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {selector: {}, template: {metadata: {labels: {app: " + app + "}}}}"
 	}
-	dir := tree(t, map[string]string{
-		"base/p.yaml": named("one"), "prod/p.yaml": named("one"),
+	dir := writeFileTree(t, map[string]string{
+		"base/p.yaml": policyNamed("one"), "prod/p.yaml": policyNamed("one"),
 		"base/kustomization.yaml": "resources: [p.yaml]\npatches: [{path: patches/more.yaml}, {path: ../shared/deny.yaml}]",
-		"base/patches/more.yaml":  named("one") + "spec: {action: DENY}",
-		"shared/deny.yaml":        named("one") + "spec: {action: DENY}",
+		"base/patches/more.yaml":  policyNamed("one") + "spec: {action: DENY}",
+		"shared/deny.yaml":        policyNamed("one") + "spec: {action: DENY}",
 		"removed.yaml":            "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n$patch: delete",
 		"part.yaml":               "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: web}\nspec: {replicas: 2}",
 		"chart/Chart.yaml":        "apiVersion: v2\nname: web\nversion: 1.0.0",
 		"chart/values.yaml":       "certificates: {}\nimage: web\nreplicas: 1",
 		"v1/web.yaml":             deployment("web"), "v2/web.yaml": deployment("web"), "v3/web.yaml": deployment("other"),
-		"old/p.yaml": named("one") + "spec: {action: DENY}",
+		"old/p.yaml": policyNamed("one") + "spec: {action: DENY}",
 	})
 	set, err := Load([]string{dir}, Options{Exclude: []string{"old", "none"}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Twice) != 1 || set.LeftOut != 6 || strings.Join(set.Excluded, " ") != "old" {
-		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies), len(set.Mesh.Workloads), set.Twice, set.LeftOut, set.Excluded)
+	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Conflicts) != 1 || set.OmittedCount != 6 || strings.Join(set.MatchedExcludes, " ") != "old" {
+		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies), len(set.Mesh.Workloads), set.Conflicts, set.OmittedCount, set.MatchedExcludes)
 	}
 	if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "conflicts with the definition at") {
 		t.Errorf("with another version of the policy: %v", err)
@@ -201,20 +201,20 @@ func TestRepository(t *testing.T) {
 }
 
 // Repositories have MeshConfigs of several releases and meshes. What does not matter to policy is passed over, and each mesh is a version.
-func TestMeshConfigsOfARepository(t *testing.T) {
+func TestConflictingMeshConfigsBecomeVariants(t *testing.T) {
 	mesh := func(text string) string {
 		return "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: istio, namespace: istio-system}\ndata:\n  mesh: |\n    " + text
 	}
-	dir := tree(t, map[string]string{
-		"p.yaml":        named("one"),
+	dir := writeFileTree(t, map[string]string{
+		"p.yaml":        policyNamed("one"),
 		"old/mesh.yaml": mesh("{trustDomain: old.example, disablePolicyChecks: true, protocolDetectionTimeout: 100ms, defaultConfig: {parentShutdownDuration: 1m}}"),
 		"new/mesh.yaml": mesh("trustDomain: new.example"),
 	})
-	all, err := LoadVersions([]string{dir}, Options{}, "")
+	all, err := LoadVariants([]string{dir}, Options{}, "")
 	if err != nil || len(all) != 2 || all[0].TrustDomains()[0] != "new.example" || all[1].TrustDomains()[0] != "old.example" {
 		t.Errorf("%v %v", all, err)
 	}
-	if _, err := Load([]string{tree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})}, Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
+	if _, err := Load([]string{writeFileTree(t, map[string]string{"mesh.yaml": mesh("trustDomian: a.example")})}, Options{}); err == nil || !strings.Contains(err.Error(), "did you mean trustDomain?") {
 		t.Errorf("a mistake in what matters: %v", err)
 	}
 }
@@ -222,11 +222,11 @@ func TestMeshConfigsOfARepository(t *testing.T) {
 // A kustomization that changes objects is built, if somebody can; one that lists them is not, since its files say where they stand.
 func TestKustomizationIsBuilt(t *testing.T) {
 	built := 0
-	o := Options{Kustomize: func(string) ([]byte, error) { built++; return []byte(named("built")), nil }}
+	o := Options{Kustomize: func(string) ([]byte, error) { built++; return []byte(policyNamed("built")), nil }}
 	for kustomization, want := range map[string]string{
 		"resources: [p.yaml]": "p", "resources: [p.yaml]\nnamePrefix: x-": "built", "resources: [../base]": "built",
 	} {
-		set, err := Load([]string{tree(t, map[string]string{"p.yaml": named("p"), "kustomization.yaml": kustomization})}, o)
+		set, err := Load([]string{writeFileTree(t, map[string]string{"p.yaml": policyNamed("p"), "kustomization.yaml": kustomization})}, o)
 		if err != nil || len(set.Policies) != 1 || set.Policies[0].Name != want {
 			t.Errorf("%q: %v, %v; want policy %s", kustomization, set, err, want)
 		}
@@ -244,15 +244,15 @@ func TestServiceWithoutNamespace(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := set.Choose(Choice{For: "Service/shop/cart"}); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
+		if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); (err != nil) != (want != "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("with namespace %q: %v", namespace, err)
 		}
 	}
 }
 
 // A folder that is only a kustomization of files elsewhere is named as what it is, and so is an object that it may put into its namespace.
-func TestKustomizationOfOthers(t *testing.T) {
-	dir := tree(t, map[string]string{
+func TestUnbuiltKustomizationErrors(t *testing.T) {
+	dir := writeFileTree(t, map[string]string{
 		"env/kustomization.yaml":  "namespace: shop\nresources: [../base, https://example.invalid/crds]\n",
 		"base/kustomization.yaml": "resources: [cart.yaml]\nlabels: [{pairs: {a: b}}]\n",
 		"base/cart.yaml":          "apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n",
@@ -264,7 +264,7 @@ func TestKustomizationOfOthers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := set.Choose(Choice{For: "Service/shop/cart"}); err == nil || !strings.Contains(err.Error(), "Service/default/cart is, and "+
+	if _, err := set.ChooseTarget(TargetOptions{For: "Service/shop/cart"}); err == nil || !strings.Contains(err.Error(), "Service/default/cart is, and "+
 		"a kustomization may change its namespace") {
 		t.Errorf("got %v", err)
 	}

@@ -14,21 +14,21 @@ import (
 
 // isMeshConfig tells a document that is MeshConfig, or Helm values with one, by its keys.
 func isMeshConfig(n *node) bool {
-	return n.get("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshField)
+	return n.get("meshConfig") != nil || slices.ContainsFunc(n.members, isMeshConfigField)
 }
 
 // mostlyMeshConfig is isMeshConfig for a file that nobody has named: values of other charts share some words with MeshConfig.
-func mostlyMeshConfig(n *node) bool {
+func isMostlyMeshConfig(n *node) bool {
 	count := 0
 	for _, m := range n.members {
-		if isMeshField(m) {
+		if isMeshConfigField(m) {
 			count++
 		}
 	}
 	return n.get("meshConfig") != nil || 2*count > len(n.members)
 }
 
-func isMeshField(m member) bool {
+func isMeshConfigField(m objectMember) bool {
 	fields := (&meshconfig.MeshConfig{}).ProtoReflect().Descriptor().Fields()
 	return fields.ByJSONName(m.name) != nil || fields.ByName(protoreflect.Name(m.name)) != nil
 }
@@ -37,39 +37,39 @@ func isMeshField(m member) bool {
 func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPrefix(name, "istio-") }
 
 // configMap reads MeshConfig out of istiod's ConfigMap: istio, or istio-<revision>.
-func (r *reader) configMap(o *object) {
+func (r *reader) readConfigMap(o *object) {
 	r.recordVariables(o.node.get("data"))
 	mesh := o.node.get("data").get("mesh")
-	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != isText {
-		r.ignore(o.at, o.String(), "does not contain a MeshConfig")
+	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != kindString {
+		r.ignore(o.place, o.String(), "does not contain a MeshConfig")
 		return
 	}
 	first := mesh.line
-	if !mesh.block {
+	if !mesh.isBlockScalar {
 		first-- // the text begins on the line of the key
 	}
-	inner := &problems{}
-	p := parser{first: first, failed: func(line int, problem string) {
-		o.list = append(o.list, &Error{Place: Place{Line: line}, Field: "data.mesh", Problem: problem})
+	inner := &objectDecoder{}
+	p := parser{lineOffset: first, onError: func(line int, problem string) {
+		o.errs = append(o.errs, &Error{Place: Place{Line: line}, Field: "data.mesh", Problem: problem})
 	}}
-	n := p.yaml([]byte(mesh.text))
+	n := p.parseYAML([]byte(mesh.text))
 	if n == nil {
-		n = &node{line: mesh.line, kind: isObject}
+		n = &node{line: mesh.line, kind: kindObject}
 	}
 	inner.root = n
-	r.meshConfig(inner, "", n, o.at)
-	for _, e := range inner.list {
+	r.readMeshConfig(inner, "", n, o.place)
+	for _, e := range inner.errs {
 		e.Field = strings.TrimSuffix("data.mesh: "+e.Field, ": ")
 	}
-	o.list = append(o.list, inner.list...)
+	o.errs = append(o.errs, inner.errs...)
 }
 
 // operator reads MeshConfig out of what installs Istio: an IstioOperator, the Istio of the Sail operator, or a release of its Helm chart by Flux or Argo CD.
 // The other fields do not matter here.
-func (r *reader) operator(o *object) {
-	r.skipEmbedded(o)
+func (r *reader) readInstallConfig(o *object) {
+	r.skipEmbeddedPolicies(o)
 	if !installsIstiod(chartOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
-		r.ignore(o.at, o.String(), "does not install istiod")
+		r.ignore(o.place, o.String(), "does not install istiod")
 		return
 	}
 	for _, path := range []string{"meshConfig", "values.meshConfig", "source.helm.valuesObject.meshConfig"} {
@@ -78,42 +78,42 @@ func (r *reader) operator(o *object) {
 			mesh = mesh.get(step)
 		}
 		if mesh != nil {
-			r.meshConfig(&o.problems, "spec."+path, mesh, o.at)
+			r.readMeshConfig(&o.objectDecoder, "spec."+path, mesh, o.place)
 		}
 	}
 }
 
-func (r *reader) meshConfig(p *problems, path string, n *node, at Place) {
+func (r *reader) readMeshConfig(p *objectDecoder, path string, n *node, at Place) {
 	if inner := n.get("meshConfig"); inner != nil {
 		path, n = "meshConfig", inner
 	}
-	if r.folder {
-		n = r.mattering(path, n, at)
+	if r.fromDirectory {
+		n = r.dropIrrelevantInvalidFields(path, n, at)
 	}
 	config := &meshconfig.MeshConfig{}
-	p.message(path, n, config, true)
+	p.decodeProto(path, n, config, true)
 	if r.set.MeshConfig != nil {
-		if !sameMesh(r.set.MeshConfig, config) {
-			p.at(path, "conflicts with the MeshConfig at %s; %s", r.meshFrom, whichIsApplied)
-			p.list[len(p.list)-1].other = r.meshFrom.File
+		if !sameMeshConfig(r.set.MeshConfig, config) {
+			p.errorAt(path, "conflicts with the MeshConfig at %s; %s", r.meshConfigPlace, msgPassAppliedOnly)
+			p.errs[len(p.errs)-1].conflictingFile = r.meshConfigPlace.File
 		}
 		return
 	}
-	r.set.MeshConfig, r.meshFrom = config, at
+	r.set.MeshConfig, r.meshConfigPlace = config, at
 }
 
 // decisive are the fields of MeshConfig that say something about policy.
-var decisive = []string{"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization"}
+var policyRelevantFields = []string{"rootNamespace", "trustDomain", "trustDomainAliases", "extensionProviders", "pathNormalization"}
 
 // mattering leaves out fields that cannot be read and do not matter to policy: a repository has MeshConfigs of all releases.
-func (r *reader) mattering(path string, n *node, at Place) *node {
+func (r *reader) dropIrrelevantInvalidFields(path string, n *node, at Place) *node {
 	out := *n
-	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m member) bool {
-		one := problems{root: n}
-		one.message(path, &node{line: m.line, kind: isObject, members: []member{m}}, &meshconfig.MeshConfig{}, true)
-		left := len(one.list) > 0 && Nearest(m.name, decisive) == ""
+	out.members = slices.DeleteFunc(slices.Clone(n.members), func(m objectMember) bool {
+		one := objectDecoder{root: n}
+		one.decodeProto(path, &node{line: m.line, kind: kindObject, members: []objectMember{m}}, &meshconfig.MeshConfig{}, true)
+		left := len(one.errs) > 0 && SuggestName(m.name, policyRelevantFields) == ""
 		if left {
-			r.ignore(at, "MeshConfig "+m.name, one.list[0].Problem)
+			r.ignore(at, "MeshConfig "+m.name, one.errs[0].Problem)
 		}
 		return left
 	})
@@ -141,7 +141,7 @@ func (s *Set) PathNormalization() string {
 }
 
 // Normalization gives the steps of a mode of MeshConfig.
-func Normalization(mode string) (pathnorm.Options, error) {
+func ParseNormalization(mode string) (pathnorm.Options, error) {
 	switch mode {
 	case "NONE":
 		return pathnorm.None, nil

@@ -17,7 +17,7 @@ func (s *Set) Targets() []istio.Object {
 	for i := range s.Mesh.Gateways {
 		out = append(out, istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: s.Mesh.Gateways[i].Namespace, Name: s.Mesh.Gateways[i].Name})
 	}
-	return append(out, s.named()...)
+	return append(out, s.referencedTargets()...)
 }
 
 // HasKind tells whether the input has Services, ServiceEntries or Gateways of a namespace.
@@ -27,23 +27,23 @@ func (s *Set) HasKind(kind, namespace string) bool {
 }
 
 // Selects tells whether any policy has no targetRefs, and so is for pods.
-func (s *Set) Selects() bool { return len(s.index().selected) > 0 }
+func (s *Set) HasWorkloadPolicies() bool { return len(s.index().workloadPolicies) > 0 }
 
 // HasNamespace tells whether the input has anything in a namespace.
 func (s *Set) HasNamespace(name string) bool {
-	return s.mesh.knows(name) || len(s.index().pods[name])+len(s.index().selected[name]) > 0 ||
+	return s.mesh.hasNamespace(name) || len(s.index().workloadsByNamespace[name])+len(s.index().workloadPolicies[name]) > 0 ||
 		slices.ContainsFunc(s.Targets(), func(o istio.Object) bool { return o.Namespace == name })
 }
 
 // Unnamed tells whether the input has an object of a kind and name that names no namespace: it is taken to be in "default", and kubectl may put it anywhere.
 // Workloads of any name have "".
-func (s *Set) Unnamed(kind, name string) bool { return s.unnamed[kind+"/"+name] }
+func (s *Set) LacksNamespace(kind, name string) bool { return s.missingNamespace[kind+"/"+name] }
 
 // HasTokens tells whether any RequestAuthentication is for a target.
-func (s *Set) HasTokens(t *Target) bool { return len(s.AuthenticationsFor(t)) > 0 }
+func (s *Set) HasAuthentication(t *Target) bool { return len(s.AuthenticationsFor(t)) > 0 }
 
 // Nearest finds the name that was probably meant, "" if none is near.
-func Nearest(name string, known []string) string {
+func SuggestName(name string, known []string) string {
 	best, distance := "", len(name)/3+1 // about one slip in three letters
 	for _, k := range known {
 		if strings.EqualFold(strings.ReplaceAll(k, "_", ""), strings.ReplaceAll(name, "_", "")) || k == name+"s" || name == k+"s" {
@@ -57,7 +57,7 @@ func Nearest(name string, known []string) string {
 }
 
 // Closest finds the name that differs least. There has to be one.
-func Closest(name string, known []string) string {
+func ClosestName(name string, known []string) string {
 	return slices.MinFunc(known, func(a, b string) int { return cmp.Compare(editDistance(name, a), editDistance(name, b)) })
 }
 

@@ -8,41 +8,41 @@ import (
 
 // node is a value of the input with its line. YAML and JSON are both read into it, so that what follows is written once.
 type node struct { // of 80 bytes, since a big folder has millions
-	line      int
-	kind      kind
-	block     bool   // a YAML block scalar, whose text begins on the line after
-	commented bool   // an entry of a list with a comment right before it
-	text      string // of a string; of a number or boolean as in JSON
-	members   []member
-	items     []*node
+	line          int
+	kind          nodeKind
+	isBlockScalar bool   // a YAML block scalar, whose text begins on the line after
+	hasComment    bool   // an entry of a list with a comment right before it
+	text          string // of a string; of a number or boolean as in JSON
+	members       []objectMember
+	items         []*node
 }
 
 // written is a number or boolean as it stands in the input. Where that is another text than in JSON, it is the name of a member.
-func (n *node) written() string {
-	if (n.kind == isNumber || n.kind == isBool) && len(n.members) > 0 {
+func (n *node) originalText() string {
+	if (n.kind == kindNumber || n.kind == kindBool) && len(n.members) > 0 {
 		return n.members[0].name
 	}
 	return n.text
 }
 
-type member struct {
+type objectMember struct {
 	name  string
 	line  int
 	value *node
 }
 
-type kind uint8
+type nodeKind uint8
 
 const (
-	isNull kind = iota
-	isText
-	isNumber
-	isBool
-	isObject
-	isList
+	kindNull nodeKind = iota
+	kindString
+	kindNumber
+	kindBool
+	kindObject
+	kindList
 )
 
-func (k kind) String() string {
+func (k nodeKind) String() string {
 	return [...]string{"null", "a string", "a number", "a boolean", "an object", "a list"}[k]
 }
 
@@ -68,8 +68,8 @@ func (n *node) elements() []*node {
 }
 
 // str returns the text of a string member, "" if there is none.
-func (n *node) str(name string) string {
-	if v := n.get(name); v != nil && v.kind == isText {
+func (n *node) stringField(name string) string {
+	if v := n.get(name); v != nil && v.kind == kindString {
 		return v.text
 	}
 	return ""
@@ -77,12 +77,12 @@ func (n *node) str(name string) string {
 
 // line of the deepest part of the path that is there. A path is like spec.rules[0].to or metadata.labels[app.kubernetes.io/name].
 func (n *node) lineOf(path string) int {
-	line, _ := n.find(path)
+	line, _ := n.findLine(path)
 	return line
 }
 
 // find is lineOf, and tells whether the whole path is there.
-func (n *node) find(path string) (line int, there bool) {
+func (n *node) findLine(path string) (line int, exists bool) {
 	line = n.line
 	for n != nil && path != "" {
 		var step string
@@ -120,7 +120,7 @@ func (n *node) valueAt(path string) *node {
 }
 
 func (n *node) child(step string) (*node, int) {
-	if n.kind == isList {
+	if n.kind == kindList {
 		if i, err := strconv.Atoi(step); err == nil && i >= 0 && i < len(n.items) {
 			return n.items[i], n.items[i].line
 		}
@@ -135,25 +135,25 @@ func (n *node) child(step string) (*node, int) {
 }
 
 // json writes the value as JSON.
-func (n *node) json() []byte { return n.appendJSON(nil) }
+func (n *node) toJSON() []byte { return n.appendJSON(nil) }
 
 func (n *node) appendJSON(b []byte) []byte {
 	switch n.kind {
-	case isText:
-		return appendText(b, n.text)
-	case isNumber, isBool:
+	case kindString:
+		return appendJSONString(b, n.text)
+	case kindNumber, kindBool:
 		return append(b, n.text...)
-	case isObject:
+	case kindObject:
 		b = append(b, '{')
 		for i := range n.members {
 			if i > 0 {
 				b = append(b, ',')
 			}
-			b = append(appendText(b, n.members[i].name), ':')
+			b = append(appendJSONString(b, n.members[i].name), ':')
 			b = n.members[i].value.appendJSON(b)
 		}
 		return append(b, '}')
-	case isList:
+	case kindList:
 		b = append(b, '[')
 		for i, item := range n.items {
 			if i > 0 {
@@ -166,7 +166,7 @@ func (n *node) appendJSON(b []byte) []byte {
 	return append(b, "null"...)
 }
 
-func appendText(b []byte, s string) []byte {
+func appendJSONString(b []byte, s string) []byte {
 	if !strings.ContainsFunc(s, func(c rune) bool { return c < ' ' || c > '~' || c == '"' || c == '\\' }) { // as nearly all are
 		return append(append(append(b, '"'), s...), '"')
 	}

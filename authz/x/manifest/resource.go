@@ -29,11 +29,11 @@ type Resource struct {
 // their items. If some documents are invalid, it returns the others together
 // with an error of type [Errors].
 func ReadResources(source Source) ([]*Resource, error) {
-	result := parse(source)
+	result := parseSource(source)
 	var all []*Resource
 	var add func(at Place, n *node, kind, version string)
 	add = func(at Place, n *node, kind, version string) {
-		kind, version = cmp.Or(n.str("kind"), kind), cmp.Or(n.str("apiVersion"), version)
+		kind, version = cmp.Or(n.stringField("kind"), kind), cmp.Or(n.stringField("apiVersion"), version)
 		if itemKind, ok := strings.CutSuffix(kind, "List"); ok && n.get("items") != nil {
 			for _, item := range n.get("items").elements() {
 				add(Place{at.File, at.Document, item.line}, item, itemKind, version)
@@ -43,17 +43,17 @@ func ReadResources(source Source) ([]*Resource, error) {
 		metadata := n.get("metadata")
 		r := &Resource{
 			Place: at, APIVersion: version, Kind: kind, root: n,
-			Namespace: cmp.Or(metadata.str("namespace"), defaultNamespace), Name: metadata.str("name"),
+			Namespace: cmp.Or(metadata.stringField("namespace"), defaultNamespace), Name: metadata.stringField("name"),
 		}
 		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.get("spec") != nil; {
 		case looksLikeObject && (kind == "" || version == ""):
 			result.errors = append(result.errors, &Error{Place: at, Problem: "kind and apiVersion must be non-empty strings"})
-		case n.kind != isNull:
+		case n.kind != kindNull:
 			all = append(all, r)
 		}
 	}
 	for _, d := range result.documents {
-		add(d.at, d.node, "", "")
+		add(d.place, d.node, "", "")
 	}
 	if len(result.errors) > 0 {
 		return all, result.errors
@@ -83,32 +83,32 @@ func (r *Resource) Group() string {
 // Errorf returns an error for the field at path, such as "spec.rules[0]", with
 // the file and line.
 func (r *Resource) Errorf(path, format string, args ...any) error {
-	return r.check(func(p *problems) { p.at(path, format, args...) })
+	return r.check(func(p *objectDecoder) { p.errorAt(path, format, args...) })
 }
 
 // check calls decode and returns the problems that it records.
-func (r *Resource) check(decode func(*problems)) error {
-	p := problems{root: r.root}
+func (r *Resource) check(decode func(*objectDecoder)) error {
+	p := objectDecoder{root: r.root}
 	decode(&p)
-	if len(p.list) == 0 {
+	if len(p.errs) == 0 {
 		return nil
 	}
-	for _, e := range p.list {
+	for _, e := range p.errs {
 		e.File, e.Document, e.Object = r.File, r.Document, r.String()
 	}
-	return Errors(p.list)
+	return Errors(p.errs)
 }
 
 // DecodeMetadata validates everything except the spec, and sets r.Labels. The
 // object may have the top-level fields in extra.
 func (r *Resource) DecodeMetadata(extra ...string) error {
-	return r.check(func(p *problems) {
+	return r.check(func(p *objectDecoder) {
 		rest := *r.root
-		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m member) bool { return slices.Contains(extra, m.name) })
-		var h head
+		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m objectMember) bool { return slices.Contains(extra, m.name) })
+		var h objectHeader
 		p.decode("", &rest, &h)
-		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.list) == 0 {
-			p.at("metadata", "name is missing")
+		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.errs) == 0 {
+			p.errorAt("metadata", "name is missing")
 		}
 	})
 }
@@ -117,7 +117,7 @@ func (r *Resource) DecodeMetadata(extra ...string) error {
 // matched by their json tags, and an unknown field is an error. A blank field
 // with the tag `others:"a b"` accepts the fields a and b without reading them.
 func (r *Resource) DecodeSpec(v any) error {
-	return r.check(func(p *problems) {
+	return r.check(func(p *objectDecoder) {
 		if spec := r.root.get("spec"); spec != nil {
 			p.decode("spec", spec, v)
 		}
@@ -127,18 +127,18 @@ func (r *Resource) DecodeSpec(v any) error {
 // DecodeMessage decodes the spec into a message of Istio's API, with the rules
 // that istiod uses.
 func (r *Resource) DecodeMessage(m proto.Message) error {
-	return r.check(func(p *problems) { p.message("spec", r.root.get("spec"), m, false) })
+	return r.check(func(p *objectDecoder) { p.decodeProto("spec", r.root.get("spec"), m, false) })
 }
 
 // JSON returns the whole object as JSON.
-func (r *Resource) JSON() []byte { return r.root.json() }
+func (r *Resource) JSON() []byte { return r.root.toJSON() }
 
 // RawJSON is a field of any type that [Resource.DecodeSpec] stores as JSON. It
 // is nil if the field is absent or null.
 type RawJSON []byte
 
-func (j *RawJSON) fromNode(n *node) string {
-	*j = n.json()
+func (j *RawJSON) unmarshalNode(n *node) string {
+	*j = n.toJSON()
 	return ""
 }
 
@@ -165,10 +165,10 @@ func (r *Resource) DecodeService() (*ServiceInfo, error) {
 		return nil, err
 	}
 	info := &ServiceInfo{ClusterIP: spec.ClusterIP, Type: spec.Type, Selector: spec.Selector}
-	return info, r.check(func(p *problems) {
+	return info, r.check(func(p *objectDecoder) {
 		for i, in := range spec.Ports {
 			port := ServicePortInfo{Name: in.Name, Protocol: in.Protocol, AppProtocol: in.AppProtocol, Port: in.Port}
-			if target := in.TargetPort; target != nil && target.kind == isText {
+			if target := in.TargetPort; target != nil && target.kind == kindString {
 				port.TargetPortName = target.text
 			} else if target != nil {
 				p.decode(fmt.Sprintf("spec.ports[%d].targetPort", i), target, &port.TargetPort)
@@ -194,7 +194,7 @@ type ContainerPortInfo struct {
 	Port     uint16 `json:"containerPort"`
 	Protocol string `json:"protocol"`
 
-	_ inert `others:"hostPort hostIP"`
+	_ ignoredField `others:"hostPort hostIP"`
 }
 
 // DecodePods decodes the spec of a Pod, or of a controller with a pod template.
@@ -213,7 +213,7 @@ func (r *Resource) DecodePods() (*PodInfo, error) {
 		return nil, err
 	}
 	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"), pod.HostNetwork
-	return info, r.check(func(p *problems) {
+	return info, r.check(func(p *objectDecoder) {
 		for field, into := range map[string]any{"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels} {
 			if n := r.root.valueAt(field); n != nil {
 				p.decode(field, n, into)

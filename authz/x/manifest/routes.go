@@ -20,40 +20,40 @@ type Route struct {
 	// Gateways that it is for, as it names them; empty: it is for what is sent inside of the mesh.
 	Gateways []string
 	// To are the Services that it leads to.
-	To []istio.Object
+	Destinations []istio.Object
 
 	hosts   []string
 	matches []routeMatch // one has to hold
-	path    pathRewrite
-	host    string // "" leaves it as it is
+	rewrite pathRewrite
+	newHost string // "" leaves it as it is
 	// beside are the conditions of all rules among which the proxy chooses, whether they change anything or not.
-	beside *[]routeMatch
+	competingMatches *[]routeMatch
 }
 
 // routeMatch is what can be told of a request.
 type routeMatch struct {
-	path, method, host text
-	headers, params    []namedText
+	path, method, host stringMatch
+	headers, params    []namedMatch
 	// open says that it has other conditions, such as the client's labels. It may hold, so it hides no other rule.
-	open bool
+	hasUnknownConditions bool
 	// rank says which of several that hold is taken: the least.
 	rank [6]int
 }
 
 // namedText is a condition on a header, or on a parameter of the query.
-type namedText struct {
+type namedMatch struct {
 	name string
-	text
-	not bool
+	stringMatch
+	negated bool
 }
 
-func (m *routeMatch) holds(q *query.Query) bool {
+func (m *routeMatch) matchesRequest(q *query.Query) bool {
 	path, rest, _ := strings.Cut(q.Path, "?")
-	if !m.path.holds(path) || !m.method.holds(cmp.Or(q.Method, "GET")) || !m.host.holds(q.Host) {
+	if !m.path.matches(path) || !m.method.matches(cmp.Or(q.Method, "GET")) || !m.host.matches(q.Host) {
 		return false
 	}
 	for _, h := range m.headers {
-		if h.not == slices.ContainsFunc(q.Headers, func(o query.Header) bool { return strings.EqualFold(o.Name, h.name) && h.holds(o.Value) }) {
+		if h.negated == slices.ContainsFunc(q.Headers, func(o query.Header) bool { return strings.EqualFold(o.Name, h.name) && h.matches(o.Value) }) {
 			return false
 		}
 	}
@@ -61,28 +61,28 @@ func (m *routeMatch) holds(q *query.Query) bool {
 		return true
 	}
 	params, _ := url.ParseQuery(rest) //nolint:errcheck // those that can be read count
-	return !slices.ContainsFunc(m.params, func(p namedText) bool { return !params.Has(p.name) || !p.holds(params.Get(p.name)) })
+	return !slices.ContainsFunc(m.params, func(p namedMatch) bool { return !params.Has(p.name) || !p.matches(params.Get(p.name)) })
 }
 
 // text is a condition on a string; the zero value holds for any.
-type text struct {
+type stringMatch struct {
 	exact, prefix string
 	regex         *regexp.Regexp // of the whole text
-	fold          bool           // letter case does not matter
-	elements      bool           // a prefix ends where a path element ends
+	ignoreCase    bool           // letter case does not matter
+	segmentPrefix bool           // a prefix ends where a path element ends
 }
 
-func (t *text) holds(s string) bool {
-	same := func(a, b string) bool { return a == b || t.fold && strings.EqualFold(a, b) }
+func (t *stringMatch) matches(s string) bool {
+	same := func(a, b string) bool { return a == b || t.ignoreCase && strings.EqualFold(a, b) }
 	switch {
 	case t.exact != "":
 		return same(s, t.exact)
 	case t.prefix != "":
 		prefix := t.prefix
-		if t.elements {
+		if t.segmentPrefix {
 			prefix = strings.TrimSuffix(prefix, "/")
 		}
-		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) && (!t.elements || len(s) == len(prefix) || s[len(prefix)] == '/')
+		return len(s) >= len(prefix) && same(s[:len(prefix)], prefix) && (!t.segmentPrefix || len(s) == len(prefix) || s[len(prefix)] == '/')
 	case t.regex != nil:
 		return t.regex.MatchString(s)
 	}
@@ -91,27 +91,27 @@ func (t *text) holds(s string) bool {
 
 // pathRewrite is at most one of these.
 type pathRewrite struct {
-	prefix, whole string // in place of the part that has matched, or of the whole path
-	match         *regexp.Regexp
-	substitution  string
-	elements      bool // prefix stands for whole path elements
+	prefix, fullPath string // in place of the part that has matched, or of the whole path
+	pattern          *regexp.Regexp
+	substitution     string
+	segmentPrefix    bool // prefix stands for whole path elements
 }
 
 // of a path that has matched. The query stays.
-func (p *pathRewrite) of(path string, by *text) string {
+func (p *pathRewrite) apply(path string, by *stringMatch) string {
 	path, params, hasQuery := strings.Cut(path, "?")
 	matched := cmp.Or(by.prefix, "/")
 	switch {
-	case p.whole != "":
-		path = p.whole
+	case p.fullPath != "":
+		path = p.fullPath
 	case p.prefix != "" && (by.exact != "" || by.regex != nil):
 		path = p.prefix
-	case p.prefix != "" && p.elements:
+	case p.prefix != "" && p.segmentPrefix:
 		path = cmp.Or(strings.TrimSuffix(p.prefix, "/")+path[len(strings.TrimSuffix(matched, "/")):], "/")
 	case p.prefix != "": // Envoy's prefix_rewrite, which makes //a of /v1/a where / stands for /v1
 		path = p.prefix + path[min(len(matched), len(path)):]
-	case p.match != nil:
-		path = p.match.ReplaceAllString(path, p.substitution)
+	case p.pattern != nil:
+		path = p.pattern.ReplaceAllString(path, p.substitution)
 	}
 	if hasQuery {
 		path += "?" + params
@@ -123,44 +123,44 @@ func (p *pathRewrite) of(path string, by *text) string {
 // first, and for one that it leaves as it is.
 func (r *Route) Rewrite(q *query.Query) (host, path string, changed bool) {
 	name, _, _ := strings.Cut(strings.ToLower(q.Host), ":")
-	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return isHost(h, name) }) {
+	if len(r.hosts) > 0 && !slices.ContainsFunc(r.hosts, func(h string) bool { return matchesHost(h, name) }) {
 		return q.Host, q.Path, false
 	}
 	var by *routeMatch
 	for i := range r.matches {
-		if m := &r.matches[i]; m.holds(q) && (by == nil || m.before(by)) {
+		if m := &r.matches[i]; m.matchesRequest(q) && (by == nil || m.precedes(by)) {
 			by = m
 		}
 	}
-	if by == nil || slices.ContainsFunc(*r.beside, func(m routeMatch) bool { return !m.open && m.before(by) && m.holds(q) }) {
+	if by == nil || slices.ContainsFunc(*r.competingMatches, func(m routeMatch) bool { return !m.hasUnknownConditions && m.precedes(by) && m.matchesRequest(q) }) {
 		return q.Host, q.Path, false
 	}
-	host, path = cmp.Or(r.host, q.Host), r.path.of(cmp.Or(q.Path, "/"), &by.path)
+	host, path = cmp.Or(r.newHost, q.Host), r.rewrite.apply(cmp.Or(q.Path, "/"), &by.path)
 	return host, path, host != q.Host || path != cmp.Or(q.Path, "/")
 }
 
-func (m *routeMatch) before(other *routeMatch) bool {
+func (m *routeMatch) precedes(other *routeMatch) bool {
 	return slices.Compare(m.rank[:], other.rank[:]) < 0
 }
 
 // Toward are requests of which the route may make one like q: what a client would send to get there. They are guesses, to be tried.
-func (r *Route) Toward(q query.Query) []query.Query {
+func (r *Route) InverseRequests(q query.Query) []query.Query {
 	var out []query.Query
 	for i := range r.matches {
 		m, from := &r.matches[i], q
-		switch rest, rewritten := strings.CutPrefix(q.Path, r.path.prefix); {
+		switch rest, rewritten := strings.CutPrefix(q.Path, r.rewrite.prefix); {
 		case m.path.exact != "":
 			from.Path = m.path.exact
-		case r.path.prefix != "" && rewritten && r.path.elements:
+		case r.rewrite.prefix != "" && rewritten && r.rewrite.segmentPrefix:
 			from.Path = strings.TrimSuffix(m.path.prefix, "/") + "/" + strings.TrimPrefix(rest, "/")
-		case r.path.prefix != "" && rewritten:
+		case r.rewrite.prefix != "" && rewritten:
 			from.Path = cmp.Or(m.path.prefix, "/") + rest
-		case !m.path.holds(q.Path):
+		case !m.path.matches(q.Path):
 			from.Path = strings.TrimSuffix(m.path.prefix, "/") + q.Path
 		}
 		from.Method, from.Headers = cmp.Or(m.method.exact, q.Method), slices.Clip(q.Headers)
 		for _, h := range m.headers {
-			if !h.not {
+			if !h.negated {
 				from.Headers = append(from.Headers, query.Header{Name: h.name, Value: cmp.Or(h.exact, h.prefix, "x")})
 			}
 		}
@@ -177,18 +177,18 @@ func (r *Route) Toward(q query.Query) []query.Query {
 // Digest is the same for routes that do the same, wherever they are written.
 func (r *Route) Digest() string {
 	var b strings.Builder
-	fmt.Fprintln(&b, r.Gateways, r.hosts, r.host, r.path.prefix, r.path.whole, r.path.match, r.path.substitution)
-	for _, m := range slices.Concat(r.matches, *r.beside) {
-		fmt.Fprint(&b, m.open, m.rank)
-		for _, t := range slices.Concat([]namedText{{text: m.path}, {text: m.method}, {text: m.host}}, m.headers, m.params) {
-			fmt.Fprintln(&b, t.name, t.not, t.exact, t.prefix, t.regex, t.fold)
+	fmt.Fprintln(&b, r.Gateways, r.hosts, r.newHost, r.rewrite.prefix, r.rewrite.fullPath, r.rewrite.pattern, r.rewrite.substitution)
+	for _, m := range slices.Concat(r.matches, *r.competingMatches) {
+		fmt.Fprint(&b, m.hasUnknownConditions, m.rank)
+		for _, t := range slices.Concat([]namedMatch{{stringMatch: m.path}, {stringMatch: m.method}, {stringMatch: m.host}}, m.headers, m.params) {
+			fmt.Fprintln(&b, t.name, t.negated, t.exact, t.prefix, t.regex, t.ignoreCase)
 		}
 	}
 	return b.String()
 }
 
 // isHost compares with a host of a route: a name, "*", "*.example.com", or the short name of a Service.
-func isHost(pattern, name string) bool {
+func matchesHost(pattern, name string) bool {
 	if end, ok := strings.CutPrefix(pattern, "*"); ok {
 		return strings.HasSuffix(name, end)
 	}

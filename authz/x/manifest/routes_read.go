@@ -10,24 +10,24 @@ import (
 )
 
 // around are the kinds that say something about the way to a Service, by their API group. A mistake in them does not matter to policy.
-var around = map[string]func(r *reader, at Place, n *node){
-	"networking.istio.io/VirtualService":  (*reader).virtualService,
-	"networking.istio.io/Gateway":         (*reader).classicGateway,
-	"gateway.networking.k8s.io/HTTPRoute": (*reader).httpRoute,
+var routingKindReaders = map[string]func(r *reader, at Place, n *node){
+	"networking.istio.io/VirtualService":  (*reader).readVirtualService,
+	"networking.istio.io/Gateway":         (*reader).readClassicGateway,
+	"gateway.networking.k8s.io/HTTPRoute": (*reader).readHTTPRoute,
 }
 
 // classicGateway is an Istio Gateway object, which selects pods by labels.
-func (r *reader) classicGateway(_ Place, n *node) {
-	if selector := textsOf(n.get("spec").get("selector")); len(selector) > 0 {
-		r.set.mesh.gateways = append(r.set.mesh.gateways, selector)
+func (r *reader) readClassicGateway(_ Place, n *node) {
+	if selector := stringMap(n.get("spec").get("selector")); len(selector) > 0 {
+		r.set.mesh.classicGatewaySelectors = append(r.set.mesh.classicGatewaySelectors, selector)
 	}
 }
 
-func textsOf(n *node) map[string]string {
+func stringMap(n *node) map[string]string {
 	out := map[string]string{}
 	if n != nil {
 		for _, m := range n.members {
-			if m.value != nil && m.value.kind == isText {
+			if m.value != nil && m.value.kind == kindString {
 				out[m.name] = m.value.text
 			}
 		}
@@ -35,10 +35,10 @@ func textsOf(n *node) map[string]string {
 	return out
 }
 
-func listOf(n *node) []string {
+func stringList(n *node) []string {
 	var out []string
 	for _, item := range n.elements() {
-		if item.kind == isText {
+		if item.kind == kindString {
 			out = append(out, item.text)
 		}
 	}
@@ -46,18 +46,18 @@ func listOf(n *node) []string {
 }
 
 func (r *reader) namespaceOf(n *node) string {
-	if namespace := n.get("metadata").str("namespace"); namespace != "" {
+	if namespace := n.get("metadata").stringField("namespace"); namespace != "" {
 		return namespace
 	}
 	return r.options.Namespace
 }
 
-func (r *reader) virtualService(at Place, n *node) {
+func (r *reader) readVirtualService(at Place, n *node) {
 	namespace, spec := r.namespaceOf(n), n.get("spec")
-	name := fmt.Sprintf("VirtualService %s/%s", namespace, n.get("metadata").str("name"))
+	name := fmt.Sprintf("VirtualService %s/%s", namespace, n.get("metadata").stringField("name"))
 	var gateways []string
 	mesh := false
-	for _, g := range listOf(spec.get("gateways")) {
+	for _, g := range stringList(spec.get("gateways")) {
 		if g == "mesh" {
 			mesh = true
 			continue
@@ -67,51 +67,51 @@ func (r *reader) virtualService(at Place, n *node) {
 		}
 		gateways = append(gateways, g)
 	}
-	beside := new([]routeMatch)
+	competing := new([]routeMatch)
 	for _, one := range spec.get("http").elements() {
-		matches := virtualMatches(one.get("match").elements(), len(*beside))
-		*beside = append(*beside, matches...)
+		matches := virtualServiceMatches(one.get("match").elements(), len(*competing))
+		*competing = append(*competing, matches...)
 		rewrite := one.get("rewrite")
 		if rewrite == nil {
 			continue
 		}
-		route := Route{Name: name, Place: at, hosts: listOf(spec.get("hosts")), host: rewrite.str("authority"), Gateways: gateways, matches: matches, beside: beside}
+		route := Route{Name: name, Place: at, hosts: stringList(spec.get("hosts")), newHost: rewrite.stringField("authority"), Gateways: gateways, matches: matches, competingMatches: competing}
 		route.Line = rewrite.line
-		route.path.prefix = rewrite.str("uri")
+		route.rewrite.prefix = rewrite.stringField("uri")
 		if regex := rewrite.get("uriRegexRewrite"); regex != nil {
-			route.path.match, _ = regexp.Compile(regex.str("match")) //nolint:errcheck // one that istiod refuses changes nothing
-			route.path.substitution = backreference.ReplaceAllString(regex.str("rewrite"), "$${$1}")
+			route.rewrite.pattern, _ = regexp.Compile(regex.stringField("match")) //nolint:errcheck // one that istiod refuses changes nothing
+			route.rewrite.substitution = backreferencePattern.ReplaceAllString(regex.stringField("rewrite"), "$${$1}")
 		}
 		for _, to := range one.get("route").elements() {
-			route.To = append(route.To, serviceAt(to.get("destination").str("host"), namespace))
+			route.Destinations = append(route.Destinations, serviceForHost(to.get("destination").stringField("host"), namespace))
 		}
-		r.route(route, mesh)
+		r.addRoute(route, mesh)
 	}
 }
 
 // virtualMatches reads the conditions of a rule of a VirtualService, after so many others: the first that holds is taken.
-func virtualMatches(all []*node, others int) []routeMatch {
+func virtualServiceMatches(all []*node, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*node{{}}
 	}
 	var out []routeMatch
 	for i, m := range all {
-		match := routeMatch{path: textOf(m.get("uri")), method: textOf(m.get("method")), host: textOf(m.get("authority")), rank: [6]int{others + i}}
+		match := routeMatch{path: parseStringMatch(m.get("uri")), method: parseStringMatch(m.get("method")), host: parseStringMatch(m.get("authority")), rank: [6]int{precedingCount + i}}
 		for _, field := range m.members {
 			switch field.name {
 			case "uri", "method", "authority", "name", "statPrefix":
 			case "ignoreUriCase":
-				match.path.fold = field.value.text == "true"
+				match.path.ignoreCase = field.value.text == "true"
 			case "headers", "withoutHeaders":
 				for _, h := range field.value.members {
-					match.headers = append(match.headers, namedText{h.name, textOf(h.value), field.name == "withoutHeaders"})
+					match.headers = append(match.headers, namedMatch{h.name, parseStringMatch(h.value), field.name == "withoutHeaders"})
 				}
 			case "queryParams":
 				for _, p := range field.value.members {
-					match.params = append(match.params, namedText{name: p.name, text: textOf(p.value)})
+					match.params = append(match.params, namedMatch{name: p.name, stringMatch: parseStringMatch(p.value)})
 				}
 			default:
-				match.open = true
+				match.hasUnknownConditions = true
 			}
 		}
 		out = append(out, match)
@@ -120,17 +120,17 @@ func virtualMatches(all []*node, others int) []routeMatch {
 }
 
 // backreference is RE2's \1.
-var backreference = regexp.MustCompile(`\\(\d)`)
+var backreferencePattern = regexp.MustCompile(`\\(\d)`)
 
 // route keeps one that changes something, for gateways and for the mesh apart.
-func (r *reader) route(one Route, mesh bool) {
-	if len(one.To) == 0 || one.host == "" && one.path == (pathRewrite{}) {
+func (r *reader) addRoute(one Route, mesh bool) {
+	if len(one.Destinations) == 0 || one.newHost == "" && one.rewrite == (pathRewrite{}) {
 		return
 	}
 	forMesh := one
 	forMesh.Gateways = nil
-	for i, to := range one.To {
-		if slices.Contains(one.To[:i], to) {
+	for i, to := range one.Destinations {
+		if slices.Contains(one.Destinations[:i], to) {
 			continue
 		}
 		r.set.mesh.routes[to] = append(r.set.mesh.routes[to], &one)
@@ -140,12 +140,12 @@ func (r *reader) route(one Route, mesh bool) {
 	}
 }
 
-func textOf(n *node) text {
-	return text{exact: n.str("exact"), prefix: n.str("prefix"), regex: whole(n.str("regex"))}
+func parseStringMatch(n *node) stringMatch {
+	return stringMatch{exact: n.stringField("exact"), prefix: n.stringField("prefix"), regex: compileAnchored(n.stringField("regex"))}
 }
 
 // whole is an expression that has to match all of a text, as Envoy's do; nil for none.
-func whole(expression string) *regexp.Regexp {
+func compileAnchored(expression string) *regexp.Regexp {
 	if expression == "" {
 		return nil
 	}
@@ -154,7 +154,7 @@ func whole(expression string) *regexp.Regexp {
 }
 
 // serviceAt finds a Service by a host: cart, cart.shop, or cart.shop.svc.cluster.local.
-func serviceAt(host, namespace string) istio.Object {
+func serviceForHost(host, namespace string) istio.Object {
 	parts := strings.Split(host, ".")
 	if len(parts) > 1 {
 		namespace = parts[1]
@@ -162,11 +162,11 @@ func serviceAt(host, namespace string) istio.Object {
 	return istio.Object{Kind: "Service", Namespace: namespace, Name: parts[0]}
 }
 
-func (r *reader) httpRoute(at Place, n *node) {
+func (r *reader) readHTTPRoute(at Place, n *node) {
 	namespace, spec := r.namespaceOf(n), n.get("spec")
-	name := fmt.Sprintf("HTTPRoute %s/%s", namespace, n.get("metadata").str("name"))
+	name := fmt.Sprintf("HTTPRoute %s/%s", namespace, n.get("metadata").stringField("name"))
 	in := func(n *node, name string) string {
-		if own := n.str("namespace"); own != "" {
+		if own := n.stringField("namespace"); own != "" {
 			return own + "/" + name
 		}
 		return namespace + "/" + name
@@ -174,55 +174,55 @@ func (r *reader) httpRoute(at Place, n *node) {
 	var gateways []string
 	var parents []istio.Object // in the mesh
 	for _, parent := range spec.get("parentRefs").elements() {
-		if kind := parent.str("kind"); kind == "" || kind == "Gateway" {
-			gateways = append(gateways, in(parent, parent.str("name")))
+		if kind := parent.stringField("kind"); kind == "" || kind == "Gateway" {
+			gateways = append(gateways, in(parent, parent.stringField("name")))
 		} else {
-			of, service, _ := strings.Cut(in(parent, parent.str("name")), "/")
+			of, service, _ := strings.Cut(in(parent, parent.stringField("name")), "/")
 			parents = append(parents, istio.Object{Kind: "Service", Namespace: of, Name: service})
 		}
 	}
-	table := fmt.Sprint(gateways, parents, listOf(spec.get("hostnames"))) // the rules of all routes for the same are chosen among
-	if r.set.mesh.tables[table] == nil {
-		r.set.mesh.tables[table] = new([]routeMatch)
+	table := fmt.Sprint(gateways, parents, stringList(spec.get("hostnames"))) // the rules of all routes for the same are chosen among
+	if r.set.mesh.routeTables[table] == nil {
+		r.set.mesh.routeTables[table] = new([]routeMatch)
 	}
-	beside := r.set.mesh.tables[table]
+	competing := r.set.mesh.routeTables[table]
 	for _, rule := range spec.get("rules").elements() {
-		matches := routeMatches(rule.get("matches").elements(), len(*beside))
-		*beside = append(*beside, matches...)
+		matches := httpRouteMatches(rule.get("matches").elements(), len(*competing))
+		*competing = append(*competing, matches...)
 		for _, filter := range rule.get("filters").elements() {
 			rewrite := filter.get("urlRewrite")
-			if filter.str("type") != "URLRewrite" || rewrite == nil {
+			if filter.stringField("type") != "URLRewrite" || rewrite == nil {
 				continue
 			}
-			route := Route{Name: name, Place: at, hosts: listOf(spec.get("hostnames")), host: rewrite.str("hostname"), Gateways: gateways, matches: matches, beside: beside}
+			route := Route{Name: name, Place: at, hosts: stringList(spec.get("hostnames")), newHost: rewrite.stringField("hostname"), Gateways: gateways, matches: matches, competingMatches: competing}
 			route.Line = filter.line
-			route.path = pathRewrite{whole: rewrite.get("path").str("replaceFullPath"), prefix: rewrite.get("path").str("replacePrefixMatch"), elements: true}
-			if route.path.whole+route.path.prefix == "" {
-				route.path = pathRewrite{}
+			route.rewrite = pathRewrite{fullPath: rewrite.get("path").stringField("replaceFullPath"), prefix: rewrite.get("path").stringField("replacePrefixMatch"), segmentPrefix: true}
+			if route.rewrite.fullPath+route.rewrite.prefix == "" {
+				route.rewrite = pathRewrite{}
 			}
 			for _, to := range rule.get("backendRefs").elements() {
-				service, backend, _ := strings.Cut(in(to, to.str("name")), "/")
-				route.To = append(route.To, istio.Object{Kind: "Service", Namespace: service, Name: backend})
+				service, backend, _ := strings.Cut(in(to, to.stringField("name")), "/")
+				route.Destinations = append(route.Destinations, istio.Object{Kind: "Service", Namespace: service, Name: backend})
 			}
-			if route.To == nil {
-				route.To = parents
+			if route.Destinations == nil {
+				route.Destinations = parents
 			}
-			r.route(route, len(parents) > 0)
+			r.addRoute(route, len(parents) > 0)
 		}
 	}
 }
 
 // routeMatches reads the conditions of a rule of an HTTPRoute, after so many others. The Gateway API ranks them: an exact path, the longest prefix, a method, the
 // most headers, the most parameters, the first.
-func routeMatches(all []*node, others int) []routeMatch {
+func httpRouteMatches(all []*node, precedingCount int) []routeMatch {
 	if len(all) == 0 {
 		all = []*node{{}}
 	}
-	named := func(list *node) (out []namedText) {
+	named := func(list *node) (out []namedMatch) {
 		for _, n := range list.elements() {
-			one := namedText{name: n.str("name"), text: text{exact: n.str("value")}}
-			if n.str("type") == "RegularExpression" {
-				one.text = text{regex: whole(n.str("value"))}
+			one := namedMatch{name: n.stringField("name"), stringMatch: stringMatch{exact: n.stringField("value")}}
+			if n.stringField("type") == "RegularExpression" {
+				one.stringMatch = stringMatch{regex: compileAnchored(n.stringField("value"))}
 			}
 			out = append(out, one)
 		}
@@ -230,27 +230,27 @@ func routeMatches(all []*node, others int) []routeMatch {
 	}
 	var out []routeMatch
 	for i, n := range all {
-		m := routeMatch{path: pathOf(n.get("path")), method: text{exact: n.str("method")}, headers: named(n.get("headers")), params: named(n.get("queryParams"))}
+		m := routeMatch{path: parsePathMatch(n.get("path")), method: stringMatch{exact: n.stringField("method")}, headers: named(n.get("headers")), params: named(n.get("queryParams"))}
 		kind := 1
 		if m.path.exact != "" {
 			kind = 0
 		} else if m.path.regex != nil {
 			kind = 2
 		}
-		m.rank = [6]int{kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers), -len(m.params), others + i}
+		m.rank = [6]int{kind, -len(strings.TrimSuffix(m.path.prefix, "/")), -min(len(m.method.exact), 1), -len(m.headers), -len(m.params), precedingCount + i}
 		out = append(out, m)
 	}
 	return out
 }
 
 // pathOf reads the condition of an HTTPRoute, whose default is a prefix of whole elements.
-func pathOf(n *node) text {
-	value := n.str("value")
-	switch n.str("type") {
+func parsePathMatch(n *node) stringMatch {
+	value := n.stringField("value")
+	switch n.stringField("type") {
 	case "Exact":
-		return text{exact: value}
+		return stringMatch{exact: value}
 	case "RegularExpression":
-		return text{regex: whole(value)}
+		return stringMatch{regex: compileAnchored(value)}
 	}
-	return text{prefix: value, elements: true}
+	return stringMatch{prefix: value, segmentPrefix: true}
 }

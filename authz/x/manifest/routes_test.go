@@ -8,7 +8,7 @@ import (
 )
 
 // What the proxy behind a route sees is what Envoy makes of the request there.
-func TestRewrite(t *testing.T) {
+func TestRouteRewriteMatchesEnvoy(t *testing.T) {
 	const virtual = "apiVersion: networking.istio.io/v1\nkind: VirtualService\nmetadata: {name: r, namespace: a}\nspec: {gateways: [g], hosts: [api.example.com], http: [{route: [{destination: {host: b}}], "
 	const route = "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: r, namespace: a}\nspec: {parentRefs: [{name: g}], rules: [{backendRefs: [{name: b}], "
 	for _, c := range []struct{ manifest, path, want string }{

@@ -20,39 +20,39 @@ const (
 type MTLS struct {
 	Mode string
 	// From names the PeerAuthentication. It is empty for the mesh's default.
-	From string
+	Origin string
 }
 
 // peerAuthentication holds the mutual TLS settings of a PeerAuthentication.
 type peerAuthentication struct {
-	name     string
-	selector labels
-	mode     string
-	ports    map[string]string
+	name      string
+	selector  labels
+	mode      string
+	portModes map[string]string
 }
 
-func (r *reader) peerAuthentication(at Place, n *node) {
+func (r *reader) readPeerAuthentication(at Place, n *node) {
 	namespace, spec := r.namespaceOf(n), n.get("spec")
 	p := peerAuthentication{
-		name:     "PeerAuthentication " + namespace + "/" + n.get("metadata").str("name") + " (" + at.String() + ")",
-		selector: textsOf(spec.get("selector").get("matchLabels")),
-		mode:     spec.get("mtls").str("mode"),
-		ports:    map[string]string{},
+		name:      "PeerAuthentication " + namespace + "/" + n.get("metadata").stringField("name") + " (" + at.String() + ")",
+		selector:  stringMap(spec.get("selector").get("matchLabels")),
+		mode:      spec.get("mtls").stringField("mode"),
+		portModes: map[string]string{},
 	}
-	if literal(namespace) == "" && r.options.Repository {
-		r.skip(Skip{File: at.File, Line: at.Line, Content: ContentPolicy, Reason: hasPlaceholders}, n.json())
+	if literalOrEmpty(namespace) == "" && r.options.Repository {
+		r.recordSkipped(SkippedInput{File: at.File, Line: at.Line, Impact: ImpactPolicy, Reason: reasonPlaceholders}, n.toJSON())
 		return
 	}
 	// Istio ignores port-level settings without a selector.
 	if ports := spec.get("portLevelMtls"); ports != nil && len(p.selector) > 0 {
 		for _, m := range ports.members {
-			p.ports[m.name] = m.value.str("mode")
+			p.portModes[m.name] = m.value.stringField("mode")
 		}
 	}
-	if r.set.peers == nil {
-		r.set.peers = map[string][]peerAuthentication{}
+	if r.set.peerAuthentications == nil {
+		r.set.peerAuthentications = map[string][]peerAuthentication{}
 	}
-	r.set.peers[namespace] = append(r.set.peers[namespace], p)
+	r.set.peerAuthentications[namespace] = append(r.set.peerAuthentications[namespace], p)
 }
 
 // MTLSModes returns the mutual TLS modes that a port of a workload may have.
@@ -66,9 +66,9 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLS {
 		selects   bool
 	}{{s.RootNamespace(), false}, {w.Namespace, false}, {w.Namespace, true}} {
 		var next []MTLS
-		for _, p := range s.peers[level.namespace] {
-			if len(p.selector) > 0 == level.selects && subset(p.selector, w.Labels) {
-				next = append(next, p.modes(port, modes)...)
+		for _, p := range s.peerAuthentications[level.namespace] {
+			if len(p.selector) > 0 == level.selects && matchesSelector(p.selector, w.Labels) {
+				next = append(next, p.possibleModes(port, modes)...)
 			}
 		}
 		if next != nil {
@@ -80,7 +80,7 @@ func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLS {
 }
 
 // modes returns the possible modes of a port, given those of the wider scope.
-func (p *peerAuthentication) modes(port uint16, inherited []MTLS) []MTLS {
+func (p *peerAuthentication) possibleModes(port uint16, inherited []MTLS) []MTLS {
 	resolve := func(mode string, inherited []MTLS) []MTLS {
 		switch mode {
 		case "", "UNSET":
@@ -93,10 +93,10 @@ func (p *peerAuthentication) modes(port uint16, inherited []MTLS) []MTLS {
 	}
 	own := resolve(p.mode, inherited)
 	if port != 0 {
-		return resolve(p.ports[strconv.Itoa(int(port))], own)
+		return resolve(p.portModes[strconv.Itoa(int(port))], own)
 	}
 	all := slices.Clone(own)
-	for _, mode := range p.ports {
+	for _, mode := range p.portModes {
 		all = append(all, resolve(mode, own)...)
 	}
 	return all
@@ -110,7 +110,7 @@ const (
 )
 
 // keepAnnotations saves the pod annotations before placeMesh drops them.
-func (r *reader) keepAnnotations() {
+func (r *reader) savePodAnnotations() {
 	r.set.podAnnotations = map[istio.Object]labels{}
 	for i := range r.set.mesh.workloads {
 		if w := &r.set.mesh.workloads[i]; len(w.annotations) > 0 {
@@ -122,7 +122,7 @@ func (r *reader) keepAnnotations() {
 // BypassesSidecar returns the annotation that makes inbound connections to a
 // port bypass the workload's sidecar, or "" if there is none. For port 0 it
 // returns an annotation that does so for some port.
-func (s *Set) BypassesSidecar(w *istio.Workload, port uint16) string {
+func (s *Set) SidecarBypassAnnotation(w *istio.Workload, port uint16) string {
 	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
 	// The exclusions count only while all ports are included.
 	if included, ok := annotations[annotationIncludeInbound]; ok && strings.TrimSpace(included) != "*" {

@@ -13,30 +13,30 @@ import (
 )
 
 // Content classifies skipped input by how it can change a decision.
-type Content uint8
+type SkipImpact uint8
 
 // The classes of skipped input, from the least to the most significant.
 const (
 	// ContentOther shows no sign of affecting a decision.
-	ContentOther Content = iota
+	ImpactNone SkipImpact = iota
 	// ContentTopology can change which proxies enforce which policies.
-	ContentTopology
+	ImpactTopology
 	// ContentUnknown is applied with the input but is not available, such as a
 	// remote base. It may contain policies.
-	ContentUnknown
+	ImpactUnknown
 	// ContentPolicy defines or modifies a policy.
-	ContentPolicy
+	ImpactPolicy
 )
 
 // Skip describes relevant input that could not be evaluated, such as a policy
 // in a Helm template. A caller that sets [Options.Repository] must report it.
-type Skip struct {
+type SkippedInput struct {
 	File string `json:"file"`
 	// Line starts at 1. It is 0 if the whole file was skipped.
 	Line int `json:"line,omitempty"`
 	// Reason completes a sentence whose subject is the file.
-	Reason  string  `json:"reason"`
-	Content Content `json:"-"`
+	Reason string     `json:"reason"`
+	Impact SkipImpact `json:"-"`
 	// Digest changes whenever the skipped text, or a value that would be
 	// substituted into it, changes. It does not depend on the file's path.
 	Digest [sha256.Size]byte `json:"-"`
@@ -60,10 +60,10 @@ type skipScope struct {
 }
 
 // Place returns the location of the skipped input.
-func (k *Skip) Place() Place { return Place{File: k.File, Line: k.Line} }
+func (k *SkippedInput) Place() Place { return Place{File: k.File, Line: k.Line} }
 
 // OnlyDenies reports whether the skipped input can only add denials.
-func (k *Skip) OnlyDenies() bool {
+func (k *SkippedInput) OnlyDenies() bool {
 	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skipScope) bool {
 		return s.action != "DENY" && s.action != "CUSTOM"
 	})
@@ -71,27 +71,27 @@ func (k *Skip) OnlyDenies() bool {
 
 // OnlyAdds reports whether the skipped input consists of complete policies, as
 // opposed to patches that may modify the policies that were read.
-func (k *Skip) OnlyAdds() bool {
+func (k *SkippedInput) OnlyAddsPolicies() bool {
 	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skipScope) bool { return s.action == "" })
 }
 
 // Affects reports whether skipped input can change a decision for the target.
 // The waypoint is optional and overrides the one that the labels select.
-func (s *Set) Affects(k *Skip, target istio.Object, waypoint ...istio.Object) bool {
-	if k.Content < ContentUnknown {
+func (s *Set) Affects(k *SkippedInput, target istio.Object, waypoint ...istio.Object) bool {
+	if k.Impact < ImpactUnknown {
 		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
 			if o.Kind == "Namespace" {
-				return o.Name == target.Namespace && !s.mesh.knows(o.Name)
+				return o.Name == target.Namespace && !s.mesh.hasNamespace(o.Name)
 			}
 			return o.Kind == target.Kind && o.Name == target.Name &&
-				s.service(target) == nil && s.Gateway(target.Namespace, target.Name) == nil
+				s.findService(target) == nil && s.Gateway(target.Namespace, target.Name) == nil
 		})
 	}
 	namespaces := []string{"", target.Namespace, s.RootNamespace()}
 	for _, w := range waypoint {
 		namespaces = append(namespaces, w.Namespace)
 	}
-	inherited, _ := s.WaypointIn(target.Namespace)
+	inherited, _ := s.NamespaceWaypoint(target.Namespace)
 	for _, w := range []*istio.Object{s.knownWaypoint(target), inherited} {
 		if w != nil {
 			namespaces = append(namespaces, w.Namespace)
@@ -104,21 +104,21 @@ func (s *Set) Affects(k *Skip, target istio.Object, waypoint ...istio.Object) bo
 }
 
 // literal returns the text, or "" if it contains a placeholder.
-func literal(text string) string {
-	if placeholder.MatchString(text) {
+func literalOrEmpty(text string) string {
+	if placeholderPattern.MatchString(text) {
 		return ""
 	}
 	return text
 }
 
 // scopeOf extracts the literal parts of a policy that has placeholders.
-func scopeOf(n *node) skipScope {
-	scope := skipScope{namespace: literal(n.get("metadata").str("namespace")), action: "ALLOW"}
+func skipScopeOf(n *node) skipScope {
+	scope := skipScope{namespace: literalOrEmpty(n.get("metadata").stringField("namespace")), action: "ALLOW"}
 	spec := n.get("spec")
-	if action := literal(spec.str("action")); action != "" {
+	if action := literalOrEmpty(spec.stringField("action")); action != "" {
 		scope.action = action
 	}
-	if n.str("kind") == "PeerAuthentication" { // It can remove the identity that a DENY matches.
+	if n.stringField("kind") == "PeerAuthentication" { // It can remove the identity that a DENY matches.
 		scope.action = ""
 	}
 	refs := spec.get("targetRefs").elements()
@@ -126,7 +126,7 @@ func scopeOf(n *node) skipScope {
 		refs = []*node{ref}
 	}
 	for _, ref := range refs {
-		name, kind := literal(ref.str("name")), ref.str("kind")
+		name, kind := literalOrEmpty(ref.stringField("name")), ref.stringField("kind")
 		if name == "" || kind != "Service" && kind != "ServiceEntry" {
 			scope.services = nil
 			break
@@ -137,27 +137,27 @@ func scopeOf(n *node) skipScope {
 }
 
 var (
-	variableName = regexp.MustCompile(`\$\{(\w+)`)
+	variableNamePattern = regexp.MustCompile(`\$\{(\w+)`)
 	// concernsSecurity matches the kinds of security.istio.io in unparsed text.
-	concernsSecurity = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
+	securityKindPattern = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
 	// concernsTopology matches settings that select the enforcing proxies.
-	concernsTopology = regexp.MustCompile(
+	topologyPattern = regexp.MustCompile(
 		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
-	nameField = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
+	nameFieldPattern = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
 )
 
 // hasPolicies reports whether unparsed text defines Istio policies. Linkerd has
 // a kind of the same name, and Istio's CRDs mention the kinds too.
 func hasPolicies(text []byte) bool {
 	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
-	return concernsSecurity.Match(text) && !contains("kind: CustomResourceDefinition") &&
+	return securityKindPattern.Match(text) && !contains("kind: CustomResourceDefinition") &&
 		(contains("security.istio.io") || !contains("linkerd.io"))
 }
 
 // skip records skipped input. The text is what its digest is computed from.
-func (r *reader) skip(k Skip, text []byte) {
-	k.Digest = sha256.Sum256(append([]byte(r.appliedTo+"\n"), text...))
-	for _, m := range variableName.FindAllSubmatch(text, -1) {
+func (r *reader) recordSkipped(k SkippedInput, text []byte) {
+	k.Digest = sha256.Sum256(append([]byte(r.namespaceOverride+"\n"), text...))
+	for _, m := range variableNamePattern.FindAllSubmatch(text, -1) {
 		k.variables = append(k.variables, string(m[1]))
 	}
 	r.set.Skipped = append(r.set.Skipped, k)
@@ -165,35 +165,35 @@ func (r *reader) skip(k Skip, text []byte) {
 
 // skipFile records a file that cannot be parsed, if it looks relevant.
 func (r *reader) skipFile(file string, text []byte, reason string) {
-	r.leaveOut(Place{File: file}, "file", reason)
-	k := Skip{File: file, Reason: reason}
+	r.omit(Place{File: file}, "file", reason)
+	k := SkippedInput{File: file, Reason: reason}
 	switch {
 	case hasPolicies(text):
-		k.Content, k.scopes = ContentPolicy, r.templateScopes(text)
+		k.Impact, k.scopes = ImpactPolicy, r.templateScopes(text)
 		if k.scopes == nil && !bytes.Contains(text, []byte("overlay/")) && !bytes.Contains(text, []byte("PeerAuth")) {
 			k.scopes = []skipScope{{action: "ALLOW"}} // It adds policies, but modifies none.
 		}
-	case concernsTopology.Match(text):
-		k.Content, k.objects = ContentTopology, mentionedObjects(text)
-	case reason == notYAML:
+	case topologyPattern.Match(text):
+		k.Impact, k.objects = ImpactTopology, mentionedObjects(text)
+	case reason == reasonInvalidYAML:
 		if k.objects = mentionedObjects(text); k.objects == nil {
 			return
 		}
 	default:
 		return
 	}
-	r.skip(k, append(chartInputs(file, text), text...))
+	r.recordSkipped(k, append(chartInputs(file, text), text...))
 }
 
 // mentionedObjects returns the Services, Gateways and Namespaces that unparsed
 // text may define.
 func mentionedObjects(text []byte) []istio.Object {
 	var objects []istio.Object
-	documents, _ := Split(text)
+	documents, _ := SplitDocuments(text)
 	for _, d := range documents {
-		kind := kindLine.FindSubmatch(d)
+		kind := kindLinePattern.FindSubmatch(d)
 		_, metadata, _ := bytes.Cut(d, []byte("metadata"))
-		name := nameField.FindSubmatch(metadata)
+		name := nameFieldPattern.FindSubmatch(metadata)
 		if kind != nil && name != nil &&
 			slices.Contains([]string{"Service", "ServiceEntry", "Gateway", "Namespace"}, string(kind[1])) {
 			objects = append(objects, istio.Object{Kind: string(kind[1]), Name: string(name[1])})
@@ -204,17 +204,17 @@ func mentionedObjects(text []byte) []istio.Object {
 
 // skipPolicy records a parsed policy that has an unresolved placeholder.
 func (r *reader) skipPolicy(o *object, problem string) {
-	r.leaveOut(o.at, o.String(), problem)
-	at := r.origin(o).At("")
-	r.skip(Skip{
-		File: at.File, Line: at.Line, Content: ContentPolicy, scopes: []skipScope{scopeOf(o.node)},
+	r.omit(o.place, o.String(), problem)
+	at := r.originOf(o).PlaceOf("")
+	r.recordSkipped(SkippedInput{
+		File: at.File, Line: at.Line, Impact: ImpactPolicy, scopes: []skipScope{skipScopeOf(o.node)},
 		Reason: fmt.Sprintf("has %s, in which %s", o, problem),
-	}, o.node.json())
+	}, o.node.toJSON())
 }
 
 // recordVariables remembers values that Flux may substitute for placeholders.
 func (r *reader) recordVariables(values *node) {
-	for name, value := range textsOf(values) {
+	for name, value := range stringMap(values) {
 		r.variables[name] = append(r.variables[name], value)
 	}
 }
@@ -223,7 +223,7 @@ func (r *reader) recordVariables(values *node) {
 // value counts as a change of the policies that use it.
 // It also puts the most significant input first.
 func (r *reader) finishSkipped() {
-	slices.SortStableFunc(r.set.Skipped, func(a, b Skip) int { return cmp.Compare(b.Content, a.Content) })
+	slices.SortStableFunc(r.set.Skipped, func(a, b SkippedInput) int { return cmp.Compare(b.Impact, a.Impact) })
 	for i := range r.set.Skipped {
 		k := &r.set.Skipped[i]
 		for _, name := range k.variables {

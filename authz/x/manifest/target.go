@@ -15,7 +15,7 @@ import (
 )
 
 // Choice is which chain of which waypoint to decide for.
-type Choice struct {
+type TargetOptions struct {
 	// For is Service/<namespace>/<name>, or ServiceEntry or Gateway. "" takes the only one there is.
 	For string
 	// Namespace of what For names without one; default "default".
@@ -45,13 +45,13 @@ const gatewayGroup = "gateway.networking.k8s.io"
 func ObjectName(o istio.Object) string { return o.Kind + "/" + o.Namespace + "/" + o.Name }
 
 // Target finds what to decide for. The error says which choices there are.
-func (s *Set) Target(c Choice) (Target, error) {
+func (s *Set) Target(c TargetOptions) (Target, error) {
 	t := Target{Target: istio.Target{Version: c.Version, RootNamespace: s.RootNamespace(), TCP: c.TCP, TrustDomains: c.TrustDomains}}
 	if len(t.TrustDomains) == 0 {
 		t.TrustDomains = s.TrustDomains()
 	}
 	var err error
-	if t.Object, err = s.Choose(c); err != nil {
+	if t.Object, err = s.ChooseTarget(c); err != nil {
 		return t, err
 	}
 	if t.Object.Kind == "Gateway" {
@@ -62,34 +62,34 @@ func (s *Set) Target(c Choice) (Target, error) {
 			return t, err
 		}
 	}
-	t.Notes = append(t.Notes, s.Providers(&t)...)
+	t.Notes = append(t.Notes, s.SetProviders(&t)...)
 	return t, nil
 }
 
 // Choose finds what is asked for, or the only object that there is. The error says which choices there are.
-func (s *Set) Choose(c Choice) (istio.Object, error) {
+func (s *Set) ChooseTarget(c TargetOptions) (istio.Object, error) {
 	if name := c.For; name != "" {
 		o, err := ParseObjectIn(name, c.Namespace)
 		if err != nil {
 			return o, err
 		}
-		if wrong := s.mesh.mistaken[o]; wrong != nil && s.service(o) == nil {
+		if wrong := s.mesh.invalidObjects[o]; wrong != nil && s.findService(o) == nil {
 			return o, wrong
 		}
-		return o, cmp.Or(s.missing(o), s.contradicted(o))
+		return o, cmp.Or(s.checkServiceExists(o), s.conflictError(o))
 	}
-	all := s.Candidates()
+	all := s.CandidateTargets()
 	switch {
 	case len(all) == 0:
-		return istio.Object{}, s.noTarget()
-	case len(all) > 1 && !s.sameForAll(all):
-		return istio.Object{}, SeveralTargets(all)
+		return istio.Object{}, s.noTargetError()
+	case len(all) > 1 && !s.haveSamePolicies(all):
+		return istio.Object{}, AmbiguousTargetError(all)
 	}
-	return all[0], s.contradicted(all[0])
+	return all[0], s.conflictError(all[0])
 }
 
 // SeveralTargets is the error where one has to be chosen.
-func SeveralTargets(all []istio.Object) error {
+func AmbiguousTargetError(all []istio.Object) error {
 	const listed = 30 // a screen
 	var names []string
 	for _, o := range all[:min(len(all), listed)] {
@@ -103,8 +103,8 @@ func SeveralTargets(all []istio.Object) error {
 
 // missing returns an error for a Service that the input would have if there were one: it has others of the namespace, and no policy names it. What
 // is decided for a misspelt name is an answer to another question.
-func (s *Set) missing(o istio.Object) error {
-	if o.Kind != "Service" || s.service(o) != nil || s.Named(o) {
+func (s *Set) checkServiceExists(o istio.Object) error {
+	if o.Kind != "Service" || s.findService(o) != nil || s.IsReferenced(o) {
 		return nil
 	}
 	nearest, least := istio.Object{}, 0
@@ -118,11 +118,11 @@ func (s *Set) missing(o istio.Object) error {
 	if nearest.Name == "" {
 		return nil
 	}
-	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.Kustomized) > 0 && s.service(read) != nil {
+	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.UnbuiltKustomizations) > 0 && s.findService(read) != nil {
 		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
 			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
 	}
-	if s.Unnamed(o.Kind, o.Name) {
+	if s.LacksNamespace(o.Kind, o.Name) {
 		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
 			"set the default namespace", ObjectName(o), o.Namespace)
 	}
@@ -130,46 +130,46 @@ func (s *Set) missing(o istio.Object) error {
 }
 
 // noTarget says why there is nothing to decide for.
-func (s *Set) noTarget() error {
+func (s *Set) noTargetError() error {
 	if len(s.Policies) == 0 {
 		return errors.New("no AuthorizationPolicy found in the input; to evaluate the request anyway, specify a " +
 			"target such as --for Service/default/helloworld")
 	}
-	if err := s.misspelt(); err != nil {
+	if err := s.checkTargetKinds(); err != nil {
 		return err
 	}
 	text := "no waypoint enforces these policies because they do not target a Service, ServiceEntry or Gateway:"
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		why := "has no selector or targetRefs, so it applies to its whole namespace"
+		reason := "has no selector or targetRefs, so it applies to its whole namespace"
 		if p.Spec.GetSelector() != nil {
-			why = "has a selector"
+			reason = "has a selector"
 		}
-		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.At(""), p.Namespace, p.Name, why)
+		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.PlaceOf(""), p.Namespace, p.Name, reason)
 	}
 	return errors.New(text + "\nTo enforce a policy at a waypoint, add targetRefs. To evaluate the policies as they " +
 		"are, use --for Service/<namespace>/<name>")
 }
 
 // misspelt finds a targetRef whose kind is none that a proxy looks for.
-func (s *Set) misspelt() error {
+func (s *Set) checkTargetKinds() error {
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		for j, o := range Refs(&p.Policy) {
+		for j, o := range TargetRefs(&p.Policy) {
 			kinds := []string{"Service", "ServiceEntry", "Gateway", "GatewayClass"}
 			if slices.Contains(kinds, o.Kind) {
 				continue
 			}
-			why := "is not one of " + strings.Join(kinds, ", ")
-			switch near := Nearest(o.Kind, kinds); {
+			reason := "is not one of " + strings.Join(kinds, ", ")
+			switch near := SuggestName(o.Kind, kinds); {
 			case near != "" && strings.EqualFold(o.Kind, near):
-				why = "is not a valid kind; kinds are case-sensitive, so use " + near
+				reason = "is not a valid kind; kinds are case-sensitive, so use " + near
 			case near != "":
-				why += "; did you mean " + near + "?"
+				reason += "; did you mean " + near + "?"
 			case slices.Contains([]string{"Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob", "Workload"}, o.Kind):
-				why += "; use a selector to match pods by label"
+				reason += "; use a selector to match pods by label"
 			}
-			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s", p.At(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, why)
+			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s", p.PlaceOf(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, reason)
 		}
 	}
 	return nil
@@ -185,7 +185,7 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 		parts = []string{parts[0], cmp.Or(namespace, "default"), parts[1]}
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
-		return istio.Object{}, fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, suggestion(name))
+		return istio.Object{}, fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, targetSuggestion(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {
@@ -197,13 +197,13 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 		o.Group, o.Kind = gatewayGroup, "Gateway"
 	default:
 		return o, fmt.Errorf("invalid target %q: waypoints do not enforce policies for kind %s; use a Service, "+
-			"ServiceEntry or Gateway%s", name, parts[0], suggestion(name))
+			"ServiceEntry or Gateway%s", name, parts[0], targetSuggestion(name))
 	}
 	return o, nil
 }
 
 // suggestion guesses what was meant: a Service by namespace and name, by its host, or by its name.
-func suggestion(name string) string {
+func targetSuggestion(name string) string {
 	namespace, service := "default", "helloworld"
 	switch parts := strings.Split(name, "/"); {
 	case slices.Contains(parts, "") || strings.EqualFold(parts[0], "GatewayClass"):
@@ -222,7 +222,7 @@ func suggestion(name string) string {
 
 // Candidates are what can be decided for: the Services and ServiceEntries that policies name or that use a waypoint, and the
 // Gateways that policies name of which no such Service is known. Sorted by name.
-func (s *Set) Candidates() []istio.Object {
+func (s *Set) CandidateTargets() []istio.Object {
 	var out []istio.Object
 	served, known := map[istio.Object]bool{}, map[istio.Object]bool{}
 	add := func(o istio.Object) {
@@ -237,7 +237,7 @@ func (s *Set) Candidates() []istio.Object {
 			served[*svc.Waypoint] = true
 		}
 	}
-	named := s.named()
+	named := s.referencedTargets()
 	for _, o := range named {
 		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
 			add(o)
@@ -255,21 +255,23 @@ func (s *Set) Candidates() []istio.Object {
 }
 
 // named lists what policies name in targetRefs.
-func (s *Set) named() []istio.Object { return s.index().named }
+func (s *Set) referencedTargets() []istio.Object { return s.index().referencedTargets }
 
 // Named tells whether a policy names an object in targetRefs.
-func (s *Set) Named(o istio.Object) bool { return s.index().attached[Scope{Object: o}] != nil }
+func (s *Set) IsReferenced(o istio.Object) bool {
+	return s.index().policiesByScope[Scope{Object: o}] != nil
+}
 
 // Attached is the spec of a policy or of a RequestAuthentication.
-type Attached interface {
+type AttachmentSpec interface {
 	GetSelector() *typev1beta1.WorkloadSelector
 	GetTargetRef() *typev1beta1.PolicyTargetReference
 	GetTargetRefs() []*typev1beta1.PolicyTargetReference
 }
 
 // Names tells whether a policy, or a RequestAuthentication, of the namespace names the target, or selects its workload.
-func (t *Target) Names(namespace string, spec Attached) bool {
-	all := RefsIn(namespace, spec)
+func (t *Target) IsTargetedBy(namespace string, spec AttachmentSpec) bool {
+	all := TargetRefsIn(namespace, spec)
 	if w := t.Workload; w != nil && (len(all) == 0 || t.Gateway.Name == "") {
 		return len(all) == 0 && (namespace == w.Namespace || namespace == t.RootNamespace) && w.IsSelectedBy(spec.GetSelector())
 	}
@@ -282,10 +284,10 @@ func (t *Target) Names(namespace string, spec Attached) bool {
 }
 
 // Refs are the objects that a policy's targetRefs name.
-func Refs(p *istio.Policy) []istio.Object { return RefsIn(p.Namespace, p.Spec) }
+func TargetRefs(p *istio.Policy) []istio.Object { return TargetRefsIn(p.Namespace, p.Spec) }
 
 // RefsIn are the objects that targetRefs name in a namespace. The older targetRef counts only where there are none.
-func RefsIn(namespace string, spec Attached) []istio.Object {
+func TargetRefsIn(namespace string, spec AttachmentSpec) []istio.Object {
 	all := spec.GetTargetRefs()
 	if ref := spec.GetTargetRef(); ref != nil && len(all) == 0 {
 		all = []*typev1beta1.PolicyTargetReference{ref}
@@ -302,26 +304,26 @@ func RefsIn(namespace string, spec Attached) []istio.Object {
 }
 
 // sameForAll tells whether the same policies apply to all, so that it does not matter which is taken.
-func (s *Set) sameForAll(all []istio.Object) bool {
-	first := s.applying(all[0])
-	return !slices.ContainsFunc(all, func(o istio.Object) bool { return !slices.Equal(s.applying(o), first) })
+func (s *Set) haveSamePolicies(all []istio.Object) bool {
+	first := s.applicablePolicyIndexes(all[0])
+	return !slices.ContainsFunc(all, func(o istio.Object) bool { return !slices.Equal(s.applicablePolicyIndexes(o), first) })
 }
 
 // applying lists the policies that name the object or its waypoint, by their places.
-func (s *Set) applying(o istio.Object) []int {
-	places := s.index().attached[Scope{Object: o}]
+func (s *Set) applicablePolicyIndexes(o istio.Object) []int {
+	indexes := s.index().policiesByScope[Scope{Object: o}]
 	waypoint := s.knownWaypoint(o)
 	if waypoint == nil {
-		return places
+		return indexes
 	}
-	places = slices.Concat(places, s.index().attached[Scope{Object: *waypoint}])
-	slices.Sort(places)
-	return slices.Compact(places)
+	indexes = slices.Concat(indexes, s.index().policiesByScope[Scope{Object: *waypoint}])
+	slices.Sort(indexes)
+	return slices.Compact(indexes)
 }
 
 // Port finds a port of a Service of the input.
 func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
-	if svc := s.service(o); svc != nil {
+	if svc := s.findService(o); svc != nil {
 		for _, p := range svc.Ports {
 			if p.Number == number {
 				return p, true
@@ -333,7 +335,7 @@ func (s *Set) Port(o istio.Object, number uint16) (istio.Port, bool) {
 
 // Ports are those of a Service of the input.
 func (s *Set) Ports(o istio.Object) []istio.Port {
-	if svc := s.service(o); svc != nil {
+	if svc := s.findService(o); svc != nil {
 		return svc.Ports
 	}
 	return nil
@@ -344,14 +346,14 @@ func (s *Set) Address(o istio.Object) netip.Addr { return s.mesh.addresses[o] }
 
 // OnlyPort is the port of a Service that has one, else 0.
 func (s *Set) OnlyPort(o istio.Object) uint16 {
-	if svc := s.service(o); svc != nil && len(svc.Ports) == 1 {
+	if svc := s.findService(o); svc != nil && len(svc.Ports) == 1 {
 		return svc.Ports[0].Number
 	}
 	return 0
 }
 
 func (s *Set) knownWaypoint(o istio.Object) *istio.Object {
-	if svc := s.service(o); svc != nil {
+	if svc := s.findService(o); svc != nil {
 		return svc.Waypoint
 	}
 	return nil
@@ -367,7 +369,7 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 		return istio.Object{Namespace: namespace, Name: name}, nil
 	}
 	missing := t.Object.Kind + " " + t.Object.Namespace + "/" + t.Object.Name
-	if svc := s.service(t.Object); svc != nil {
+	if svc := s.findService(t.Object); svc != nil {
 		if svc.Waypoint == nil && !svc.WaypointUnknown {
 			t.Notes = append(t.Notes, fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
 				"for it; add this label to the resource or its Namespace: %s",
@@ -378,7 +380,7 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 			return istio.Object{Namespace: svc.Waypoint.Namespace, Name: svc.Waypoint.Name}, nil
 		}
 		missing = "Namespace " + svc.Namespace
-	} else if w, _ := s.WaypointIn(t.Object.Namespace); w != nil {
+	} else if w, _ := s.NamespaceWaypoint(t.Object.Namespace); w != nil {
 		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses its Namespace's waypoint %s/%s, because %s is "+
 			"not in the input; override with --waypoint",
 			ObjectName(t.Object), w.Namespace, w.Name, missing))
@@ -408,16 +410,16 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 }
 
 // waypoints are those of the input, and the Gateways that policies and RequestAuthentications name and of which no class is known.
-func (s *Set) waypoints() []istio.Object {
+func (s *Set) findWaypoints() []istio.Object {
 	var all []istio.Object
 	for i := range s.Mesh.Gateways {
 		if w := &s.Mesh.Gateways[i]; w.IsWaypoint() {
 			all = append(all, istio.Object{Namespace: w.Namespace, Name: w.Name})
 		}
 	}
-	named := slices.Clone(s.named())
+	named := slices.Clone(s.referencedTargets())
 	for i := range s.Authentications {
-		named = append(named, RefsIn(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
+		named = append(named, TargetRefsIn(s.Authentications[i].Namespace, s.Authentications[i].Spec)...)
 	}
 	for _, o := range named {
 		if at := (istio.Object{Namespace: o.Namespace, Name: o.Name}); o.Kind == "Gateway" && s.Gateway(o.Namespace, o.Name) == nil && !slices.Contains(all, at) {
@@ -428,7 +430,7 @@ func (s *Set) waypoints() []istio.Object {
 }
 
 // Providers fills in the extension providers. Without a MeshConfig those that policies name are taken to be there, and a note says so.
-func (s *Set) Providers(t *Target) (notes []string) {
+func (s *Set) SetProviders(t *Target) (notes []string) {
 	if s.MeshConfig != nil {
 		t.Target.Providers = s.MeshConfig.GetExtensionProviders()
 		return nil
@@ -436,7 +438,7 @@ func (s *Set) Providers(t *Target) (notes []string) {
 	t.Target.Providers = nil
 	var names []string
 	for _, p := range s.PoliciesFor(&t.Target) {
-		if name := p.Spec.GetProvider().GetName(); name != "" && !slices.Contains(names, name) && t.Names(p.Namespace, p.Spec) {
+		if name := p.Spec.GetProvider().GetName(); name != "" && !slices.Contains(names, name) && t.IsTargetedBy(p.Namespace, p.Spec) {
 			names = append(names, name)
 			t.Target.Providers = append(t.Target.Providers, &meshconfig.MeshConfig_ExtensionProvider{Name: name, Provider: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExtAuthzGrpc{
 				EnvoyExtAuthzGrpc: &meshconfig.MeshConfig_ExtensionProvider_EnvoyExternalAuthorizationGrpcProvider{Service: "unknown.invalid", Port: 9000},

@@ -12,18 +12,18 @@ import (
 )
 
 // A state is a point in the migration.
-type state struct {
-	files     int  // how many files have been applied
-	bound     bool // the Services use the waypoint
-	restarted bool // the pods have lost their sidecars
-	deleted   bool // the replaced resources are gone
+type migrationState struct {
+	filesApplied    int  // how many files have been applied
+	servicesBound   bool // the Services use the waypoint
+	podsRestarted   bool // the pods have lost their sidecars
+	replacedDeleted bool // the replaced resources are gone
 }
 
 // at returns the mesh in the given state. It reads the generated files, so the
 // comparison covers exactly what the user applies.
-func (p *Plan) at(s state) (*manifest.Set, error) {
+func (p *Plan) meshAt(s migrationState) (*manifest.Set, error) {
 	var sources []manifest.Source
-	for _, f := range p.Files[:s.files] {
+	for _, f := range p.Files[:s.filesApplied] {
 		sources = append(sources, manifest.Source{Name: f.Name, Data: f.YAML})
 	}
 	added, err := manifest.Read(sources, manifest.Options{})
@@ -31,11 +31,11 @@ func (p *Plan) at(s state) (*manifest.Set, error) {
 		return nil, fmt.Errorf("the generated manifests are invalid: %w", err)
 	}
 	labels := map[string]string{"istio-injection": "enabled"}
-	if s.restarted {
+	if s.podsRestarted {
 		labels = map[string]string{"istio.io/dataplane-mode": "ambient"}
 	}
-	set := p.before.Clone(p.Namespace, labels)
-	if s.deleted {
+	set := p.originalMesh.Clone(p.Namespace, labels)
+	if s.replacedDeleted {
 		set.Policies = slices.DeleteFunc(set.Policies, func(x manifest.Policy) bool {
 			return slices.Contains(p.Replaced, istio.Object{Kind: "AuthorizationPolicy", Namespace: x.Namespace, Name: x.Name})
 		})
@@ -48,18 +48,18 @@ func (p *Plan) at(s state) (*manifest.Set, error) {
 	if len(set.Authentications) == 0 {
 		// Without any RequestAuthentication, the evaluator would assume that every JWT
 		// is verified. The old ones prevent that, and ztunnel ignores them.
-		set.Authentications = p.before.Authentications
+		set.Authentications = p.originalMesh.Authentications
 	}
 	set.Mesh.Gateways = append(set.Mesh.Gateways, added.Mesh.Gateways...)
 	waypoint := &istio.Object{Group: "gateway.networking.k8s.io", Kind: "Gateway", Namespace: p.Namespace, Name: p.Waypoint}
 	for i := range set.Mesh.Services {
 		svc := &set.Mesh.Services[i]
-		if s.bound && svc.Kind == "Service" && svc.Namespace == p.Namespace && slices.Contains(p.Services, svc.Name) {
+		if s.servicesBound && svc.Kind == "Service" && svc.Namespace == p.Namespace && slices.Contains(p.Services, svc.Name) {
 			svc.Waypoint = waypoint
 		}
 	}
 	for i := range set.Mesh.Workloads {
-		if w := &set.Mesh.Workloads[i]; s.restarted && w.Namespace == p.Namespace && !w.Gateway {
+		if w := &set.Mesh.Workloads[i]; s.podsRestarted && w.Namespace == p.Namespace && !w.Gateway {
 			w.Mode = istio.Ambient
 		}
 	}
@@ -79,39 +79,39 @@ type Difference struct {
 // Compare returns the decisions that differ between the sidecars and the completed
 // migration, other than the waypoint's own access to the pods.
 func (p *Plan) Compare() ([]Difference, error) {
-	after, err := p.at(state{files: len(p.Files), bound: true, restarted: true, deleted: true})
+	after, err := p.meshAt(migrationState{filesApplied: len(p.Files), servicesBound: true, podsRestarted: true, replacedDeleted: true})
 	if err != nil {
 		return nil, err
 	}
-	paths, err := manifest.Normalization(p.before.PathNormalization())
+	paths, err := manifest.ParseNormalization(p.originalMesh.PathNormalization())
 	if err != nil {
 		return nil, err
 	}
-	clients := proxypath.Clients(after) // They bypass the waypoint.
+	clients := proxypath.ClientsWithOtherPaths(after) // They bypass the waypoint.
 	var differences []Difference
 	for _, target := range p.targets() {
 		for _, tcp := range []bool{false, true} {
 			options := policydiff.Options{Clients: clients}
-			for _, port := range p.before.Ports(target) {
+			for _, port := range p.originalMesh.Ports(target) {
 				if port.HTTP != tcp {
 					options.Ports = append(options.Ports, port.Number)
 				}
 			}
-			if len(options.Ports) == 0 && len(p.before.Ports(target)) > 0 {
+			if len(options.Ports) == 0 && len(p.originalMesh.Ports(target)) > 0 {
 				continue
 			}
 			if len(options.Ports) == 1 {
 				options.Defaults.Port = options.Ports[0]
 			}
 			name := manifest.ObjectName(target)
-			question := proxypath.Options{Choice: manifest.Choice{For: name, TCP: tcp}, Exact: true}
-			report, err := policydiff.Compare(policydiff.Side{Set: p.before, Paths: paths, Options: question},
-				policydiff.Side{Set: after, Paths: paths, Options: question}, options)
+			pathOptions := proxypath.Options{TargetOptions: manifest.TargetOptions{For: name, TCP: tcp}, SkipNameCheck: true}
+			report, err := policydiff.Compare(policydiff.Side{Set: p.originalMesh, PathOptions: paths, Options: pathOptions},
+				policydiff.Side{Set: after, PathOptions: paths, Options: pathOptions}, options)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
 			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.Change) bool {
-				return target.Kind == "Workload" && c.After.Word == policydiff.Allowed && strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.Identity
+				return target.Kind == "Workload" && c.After.Result == policydiff.Allowed && strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.WaypointIdentity
 			})
 			if len(report.Changes) > 0 || report.Coverage.Truncated {
 				differences = append(differences, Difference{name, tcp, report.Changes, report.Coverage.Truncated})
@@ -128,16 +128,16 @@ func (p *Plan) targets() (targets []istio.Object) {
 			targets = append(targets, o)
 		}
 	}
-	for _, s := range p.before.Mesh.Services {
+	for _, s := range p.originalMesh.Mesh.Services {
 		if len(s.Selector) > 0 {
 			add(s.Object)
 		}
 	}
-	for _, w := range p.before.Workloads(p.Namespace) {
+	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
 	}
-	for _, o := range proxypath.Targets(p.before) {
-		if g := p.before.Gateway(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
+	for _, o := range proxypath.Targets(p.originalMesh) {
+		if g := p.originalMesh.Gateway(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
 			add(o)
 		}
 	}

@@ -16,10 +16,10 @@ import (
 const maxTargetRefs = 16
 
 // convert adds the resources that replace s.
-func (p *planner) convert(s source) {
+func (p *planner) convert(s sourceResource) {
 	var covered []*service
 	for _, svc := range p.services {
-		if svc.bound && svc.coverage(s.selector) == allPods {
+		if svc.usesWaypoint && svc.coverage(s.selector) == allPods {
 			covered = append(covered, svc)
 		}
 	}
@@ -29,36 +29,36 @@ func (p *planner) convert(s source) {
 		p.addWaypointPolicies(s, covered)
 		p.addZtunnelPolicy(s)
 	}
-	p.noteUnenforced(s, covered)
+	p.recordUnenforced(s, covered)
 	// Other namespaces still need a mesh-wide resource.
-	if s.Namespace == p.Namespace && p.Namespace != p.before.RootNamespace() {
+	if s.Namespace == p.Namespace && p.Namespace != p.originalMesh.RootNamespace() {
 		p.Replaced = append(p.Replaced, s.Object)
 	}
 }
 
 // noteUnenforced records the workloads for which s loses its meaning.
-func (p *planner) noteUnenforced(s source, covered []*service) {
+func (p *planner) recordUnenforced(s sourceResource, covered []*service) {
 	selectsAny := slices.ContainsFunc(p.services, func(svc *service) bool { return svc.coverage(s.selector) != noPods })
-	for _, w := range p.before.Workloads(p.Namespace) {
+	for _, w := range p.originalMesh.Workloads(p.Namespace) {
 		if !w.IsSelectedBy(s.selector) {
 			continue
 		}
 		selectsAny = true
 		hasService := slices.ContainsFunc(p.services, func(svc *service) bool { return slices.Contains(svc.workloads, w) })
 		if !hasService && !w.Gateway && s.needsHTTP() {
-			p.limitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the workload has no Service", s, w.Name)
+			p.addLimitation("%s has HTTP rules for workload %s, but a waypoint cannot enforce them because the workload has no Service", s, w.Name)
 		}
 	}
 	if s.Namespace != p.Namespace {
 		return
 	}
 	if !selectsAny && s.needsHTTP() {
-		p.limitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
+		p.addLimitation("%s selects no Service or workload in the input, so its HTTP rules were not converted", s)
 	}
-	hasGateway := slices.ContainsFunc(p.before.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == p.Namespace && !g.IsWaypoint() }) ||
-		slices.ContainsFunc(p.before.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
+	hasGateway := slices.ContainsFunc(p.originalMesh.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == p.Namespace && !g.IsWaypoint() }) ||
+		slices.ContainsFunc(p.originalMesh.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
 	if hasGateway && len(s.selector.GetMatchLabels()) == 0 {
-		p.limitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
+		p.addLimitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
 			"you apply the generated files", s)
 	}
 	if len(covered) == 0 || s.policy == nil {
@@ -67,20 +67,20 @@ func (p *planner) noteUnenforced(s source, covered []*service) {
 	for _, rule := range s.policy.Spec.GetRules() {
 		for _, c := range rule.GetWhen() {
 			if c.GetKey() == "destination.ip" {
-				p.limitation("%s matches destination.ip, which is the Service's address at a waypoint instead of the pod's", s)
+				p.addLimitation("%s matches destination.ip, which is the Service's address at a waypoint instead of the pod's", s)
 			}
 		}
 	}
 }
 
 // newName returns an unused name for a resource that is derived from s.
-func (p *planner) newName(s source, suffix string) string {
+func (p *planner) newName(s sourceResource, suffix string) string {
 	base := s.Name[:min(len(s.Name), 230)] + "-" + suffix // Kubernetes allows 253 characters.
 	name := base
-	for i := 2; p.names[name]; i++ {
+	for i := 2; p.usedNames[name]; i++ {
 		name = fmt.Sprintf("%s-%d", base, i)
 	}
-	p.names[name] = true
+	p.usedNames[name] = true
 	return name
 }
 
@@ -91,7 +91,7 @@ func targetRefs(services []*service) (refs []*typev1beta1.PolicyTargetReference)
 	return refs
 }
 
-func (p *planner) addWaypointAuthentications(s source, covered []*service) {
+func (p *planner) addWaypointAuthentications(s sourceResource, covered []*service) {
 	for services := range slices.Chunk(covered, maxTargetRefs) {
 		spec := proto.CloneOf(s.authentication)
 		spec.Selector, spec.TargetRefs = nil, targetRefs(services)
@@ -101,7 +101,7 @@ func (p *planner) addWaypointAuthentications(s source, covered []*service) {
 
 // addWaypointPolicies adds one policy for each group of Services whose ports
 // translate alike.
-func (p *planner) addWaypointPolicies(s source, covered []*service) {
+func (p *planner) addWaypointPolicies(s sourceResource, covered []*service) {
 	type group struct {
 		spec     *securityv1beta1.AuthorizationPolicy
 		services []*service
@@ -112,7 +112,7 @@ func (p *planner) addWaypointPolicies(s source, covered []*service) {
 		spec := proto.CloneOf(s.policy.Spec)
 		spec.Selector = nil
 		if usesPorts(spec) {
-			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool { return !p.portsOf(svc).translate(r) })
+			spec.Rules = slices.DeleteFunc(spec.Rules, func(r *securityv1beta1.Rule) bool { return !p.portMapOf(svc).translate(r) })
 		}
 		if len(spec.Rules) == 0 && spec.GetAction() != securityv1beta1.AuthorizationPolicy_ALLOW {
 			continue
@@ -134,7 +134,7 @@ func (p *planner) addWaypointPolicies(s source, covered []*service) {
 
 // addZtunnelPolicy adds the L4 policy that protects the pods themselves. It never
 // allows a direct connection on which s could have denied a request.
-func (p *planner) addZtunnelPolicy(s source) {
+func (p *planner) addZtunnelPolicy(s sourceResource) {
 	if dryRun, _ := strconv.ParseBool(s.policy.Annotations[istio.DryRun]); dryRun {
 		return // A dry run protects nothing.
 	}
@@ -143,7 +143,7 @@ func (p *planner) addZtunnelPolicy(s source) {
 	switch old.GetAction() {
 	case securityv1beta1.AuthorizationPolicy_ALLOW:
 		fromWaypoint := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{
-			Source: &securityv1beta1.Source{Principals: []string{p.Identity}},
+			Source: &securityv1beta1.Source{Principals: []string{p.WaypointIdentity}},
 		}}}
 		// A rule with any HTTP condition is dropped whole, as a sidecar drops it for
 		// TCP ports. Keeping its other alternatives would open those ports.
@@ -157,7 +157,7 @@ func (p *planner) addZtunnelPolicy(s source) {
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {
 			widenToL4(r)
-			r.When = append(r.When, &securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.Identity}})
+			r.When = append(r.When, &securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.WaypointIdentity}})
 		}
 	default: // AUDIT does not affect decisions.
 	}

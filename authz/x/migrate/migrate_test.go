@@ -92,13 +92,13 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	return target, q
 }
 
-func decide(t *testing.T, j *proxypath.Judge, target string, q query.Query) proxypath.Decision {
+func decide(t *testing.T, j *proxypath.Evaluator, target string, q query.Query) proxypath.Decision {
 	t.Helper()
-	answer, err := j.Ask(proxypath.Options{Choice: manifest.Choice{For: target}, Exact: true}, &q)
+	result, err := j.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: target}, SkipNameCheck: true}, &q)
 	if err != nil {
 		t.Fatal(err)
 	}
-	decision, _ := answer.Decision()
+	decision, _ := result.Decision()
 	return decision
 }
 
@@ -108,7 +108,7 @@ func decide(t *testing.T, j *proxypath.Judge, target string, q query.Query) prox
 //   - a Service that uses the waypoint keeps all of its decisions, unless a
 //     mesh-wide DENY policy, which cannot be replaced, also sees the waypoint;
 //   - no step of the migration allows a request that the sidecars denied.
-func TestRandomMeshes(t *testing.T) {
+func TestMigrationPreservesDecisions(t *testing.T) {
 	words := map[proxypath.Decision]string{proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {
@@ -126,19 +126,19 @@ func TestRandomMeshes(t *testing.T) {
 		if err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
-		var states []state
+		var states []migrationState
 		for files := range len(plan.Files) + 1 {
-			states = append(states, state{files: files})
+			states = append(states, migrationState{filesApplied: files})
 		}
 		all := len(plan.Files)
-		states = append(states, state{all, true, false, false}, state{all, true, true, false}, state{all, true, true, true})
-		var judges []*proxypath.Judge
+		states = append(states, migrationState{all, true, false, false}, migrationState{all, true, true, false}, migrationState{all, true, true, true})
+		var judges []*proxypath.Evaluator
 		for _, s := range states {
-			set, err := plan.at(s)
+			set, err := plan.meshAt(s)
 			if err != nil {
 				t.Fatal(err)
 			}
-			judges = append(judges, &proxypath.Judge{Set: set})
+			judges = append(judges, &proxypath.Evaluator{Set: set})
 		}
 		meshWideDeny := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 			return p.Namespace == "istio-system" && p.Spec.GetAction().String() == "DENY"
@@ -164,7 +164,7 @@ func TestRandomMeshes(t *testing.T) {
 			}
 			if !slices.ContainsFunc(differences, func(d Difference) bool {
 				return d.Target == target && d.TCP == q.TCP && slices.ContainsFunc(d.Changes, func(c policydiff.Change) bool {
-					return c.Before.Word == words[before] && c.After.Word == words[after]
+					return c.Before.Result == words[before] && c.After.Result == words[after]
 				})
 			}) {
 				fail("the change is not reported")

@@ -32,7 +32,7 @@ type Plan struct {
 	// it.
 	Waypoint string
 	// Identity is the waypoint's, which the pods will accept.
-	Identity string
+	WaypointIdentity string
 	// Services are the names of the Services that will use the waypoint.
 	Services []string
 	// Files are the manifests to apply, in order. Empty files are omitted.
@@ -42,7 +42,7 @@ type Plan struct {
 	// Limitations describes what could not be converted exactly.
 	Limitations []string
 
-	before *manifest.Set
+	originalMesh *manifest.Set
 }
 
 // A File is one step's manifests.
@@ -73,24 +73,24 @@ type service struct {
 	workloads []*istio.Workload
 	// assumed is true if the input has no workload, so that only the labels of the
 	// Service's selector are known.
-	assumed bool
+	workloadAssumed bool
 	// bound is true if the Service will use the waypoint.
-	bound bool
+	usesWaypoint bool
 }
 
 // A source is a policy or RequestAuthentication that sidecars of the namespace
 // enforce.
-type source struct {
+type sourceResource struct {
 	istio.Object
 	selector       *typev1beta1.WorkloadSelector
 	policy         *istio.Policy                          // nil for a RequestAuthentication
 	authentication *securityv1beta1.RequestAuthentication // nil for a policy
 }
 
-func (s source) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
+func (s sourceResource) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
 
 // needsHTTP reports whether ztunnel cannot enforce s.
-func (s source) needsHTTP() bool {
+func (s sourceResource) needsHTTP() bool {
 	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
 		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
 }
@@ -98,22 +98,22 @@ func (s source) needsHTTP() bool {
 // planner holds the state of [New].
 type planner struct {
 	*Plan
-	services []*service
-	names    map[string]bool // of the resources in the namespace, old and new
-	files    [3]document
+	services  []*service
+	usedNames map[string]bool // of the resources in the namespace, old and new
+	files     [3]yamlStream
 }
 
 // New plans the migration of a namespace to the waypoint with the given name.
 func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
-	p := &planner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, names: map[string]bool{}}
+	p := &planner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, usedNames: map[string]bool{}}
 	var err error
-	if p.before, err = withSidecars(set, namespace); err != nil {
+	if p.originalMesh, err = withSidecars(set, namespace); err != nil {
 		return nil, err
 	}
 	if err := p.addGateway(); err != nil {
 		return nil, err
 	}
-	sources := p.sources()
+	sources := p.resourcesToConvert()
 	if len(sources) == 0 {
 		return nil, fmt.Errorf("the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
 	}
@@ -135,7 +135,7 @@ func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
 // withSidecars returns set, assuming sidecars wherever it does not say how the
 // namespace is enrolled.
 func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
-	mode := set.ModeIn(namespace)
+	mode := set.NamespaceMode(namespace)
 	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
 	if mode != istio.ModeUnknown {
 		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
@@ -157,7 +157,7 @@ func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
 	return c, nil
 }
 
-func (p *planner) limitation(format string, args ...any) {
+func (p *planner) addLimitation(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Limitations, text) {
 		p.Limitations = append(p.Limitations, text)
 	}
@@ -165,7 +165,7 @@ func (p *planner) limitation(format string, args ...any) {
 
 func (p *planner) addGateway() error {
 	account := p.Waypoint
-	switch g := p.before.Gateway(p.Namespace, p.Waypoint); {
+	switch g := p.originalMesh.Gateway(p.Namespace, p.Waypoint); {
 	case g == nil:
 		p.files[WaypointFile].addGateway(p.Namespace, p.Waypoint)
 	case !g.IsWaypoint() || !g.Takes("service"):
@@ -173,49 +173,49 @@ func (p *planner) addGateway() error {
 	default:
 		account = cmp.Or(g.ServiceAccount, account)
 	}
-	p.Identity = fmt.Sprintf("%s/ns/%s/sa/%s", p.before.TrustDomains()[0], p.Namespace, account)
+	p.WaypointIdentity = fmt.Sprintf("%s/ns/%s/sa/%s", p.originalMesh.TrustDomains()[0], p.Namespace, account)
 	return nil
 }
 
 // sources returns the resources to convert: those without targetRefs in the
 // namespace and in the root namespace, except those that select only gateways.
-func (p *planner) sources() (sources []source) {
-	add := func(s source, spec manifest.Attached) {
+func (p *planner) resourcesToConvert() (sources []sourceResource) {
+	add := func(s sourceResource, spec manifest.AttachmentSpec) {
 		if s.Namespace == p.Namespace {
-			p.names[s.Name] = true
-		} else if s.Namespace != p.before.RootNamespace() {
+			p.usedNames[s.Name] = true
+		} else if s.Namespace != p.originalMesh.RootNamespace() {
 			return
 		}
-		if len(manifest.RefsIn(s.Namespace, spec)) > 0 {
+		if len(manifest.TargetRefsIn(s.Namespace, spec)) > 0 {
 			return
 		}
 		s.selector = spec.GetSelector()
 		labels := s.selector.GetMatchLabels()
-		if len(labels) > 0 && (p.before.IsGateway(s.Namespace, labels) || p.before.SelectsGateway(s.Namespace, labels)) {
+		if len(labels) > 0 && (p.originalMesh.IsGateway(s.Namespace, labels) || p.originalMesh.SelectsGateway(s.Namespace, labels)) {
 			return
 		}
 		sources = append(sources, s)
 	}
-	for i := range p.before.Policies {
-		policy := &p.before.Policies[i].Policy
-		add(source{Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name}, policy: policy}, policy.Spec)
+	for i := range p.originalMesh.Policies {
+		policy := &p.originalMesh.Policies[i].Policy
+		add(sourceResource{Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name}, policy: policy}, policy.Spec)
 	}
-	for _, a := range p.before.Authentications {
-		add(source{Object: istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name}, authentication: a.Spec}, a.Spec)
+	for _, a := range p.originalMesh.Authentications {
+		add(sourceResource{Object: istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name}, authentication: a.Spec}, a.Spec)
 	}
 	return sources
 }
 
 // coverage says how many of a Service's pods a selector selects.
-type coverage int
+type podCoverage int
 
 const (
-	noPods coverage = iota
+	noPods podCoverage = iota
 	somePods
 	allPods
 )
 
-func (s *service) coverage(selector *typev1beta1.WorkloadSelector) coverage {
+func (s *service) coverage(selector *typev1beta1.WorkloadSelector) podCoverage {
 	selected := 0
 	for _, w := range s.workloads {
 		if w.IsSelectedBy(selector) {
@@ -227,7 +227,7 @@ func (s *service) coverage(selector *typev1beta1.WorkloadSelector) coverage {
 		return allPods
 	case selected > 0:
 		return somePods
-	case !s.assumed:
+	case !s.workloadAssumed:
 		return noPods
 	}
 	for key, value := range selector.GetMatchLabels() {
@@ -241,28 +241,28 @@ func (s *service) coverage(selector *typev1beta1.WorkloadSelector) coverage {
 // bindServices decides which Services will use the waypoint. A waypoint policy
 // applies to a whole Service. A Service whose pods have different policies
 // therefore stays without one, because merging them could allow more than before.
-func (p *planner) bindServices(sources []source) {
-	for i := range p.before.Mesh.Services {
-		s := &service{Service: &p.before.Mesh.Services[i]}
-		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.before.IsGateway(s.Namespace, s.Selector) {
+func (p *planner) bindServices(sources []sourceResource) {
+	for i := range p.originalMesh.Mesh.Services {
+		s := &service{Service: &p.originalMesh.Mesh.Services[i]}
+		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.originalMesh.IsGateway(s.Namespace, s.Selector) {
 			continue
 		}
-		if s.workloads = p.before.Selected(s.Namespace, s.Selector); len(s.workloads) == 0 {
-			s.workloads, s.assumed = []*istio.Workload{{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)}}, true
-			p.limitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared", s.Kind, s.Namespace, s.Name)
+		if s.workloads = p.originalMesh.WorkloadsWithLabels(s.Namespace, s.Selector); len(s.workloads) == 0 {
+			s.workloads, s.workloadAssumed = []*istio.Workload{{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)}}, true
+			p.addLimitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared", s.Kind, s.Namespace, s.Name)
 		}
-		reason := p.whyUnbound(s, sources)
-		if s.bound = reason == ""; s.bound {
+		reason := p.waypointBlocker(s, sources)
+		if s.usesWaypoint = reason == ""; s.usesWaypoint {
 			p.Services = append(p.Services, s.Name)
-		} else if slices.ContainsFunc(sources, func(x source) bool { return x.needsHTTP() && s.coverage(x.selector) != noPods }) {
-			p.limitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s", s.Kind, s.Namespace, s.Name, reason)
+		} else if slices.ContainsFunc(sources, func(x sourceResource) bool { return x.needsHTTP() && s.coverage(x.selector) != noPods }) {
+			p.addLimitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s", s.Kind, s.Namespace, s.Name, reason)
 		}
 		p.services = append(p.services, s)
 	}
 }
 
 // whyUnbound returns why s cannot use the waypoint, or "" if it can.
-func (p *planner) whyUnbound(s *service, sources []source) string {
+func (p *planner) waypointBlocker(s *service, sources []sourceResource) string {
 	switch {
 	case s.Kind != "Service":
 		return "only Kubernetes Services are converted"
@@ -271,11 +271,11 @@ func (p *planner) whyUnbound(s *service, sources []source) string {
 	}
 	for _, x := range sources {
 		switch covered := s.coverage(x.selector); {
-		case covered == somePods && s.assumed:
+		case covered == somePods && s.workloadAssumed:
 			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
 		case covered == somePods:
 			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
-		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portsOf(s) == nil:
+		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portMapOf(s) == nil:
 			return fmt.Sprintf("%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
 		}
 	}

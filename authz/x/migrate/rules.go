@@ -74,12 +74,12 @@ func usesPorts(spec *securityv1beta1.AuthorizationPolicy) bool {
 type portMap map[uint64][]string
 
 // portsOf returns nil if a target port is unknown or differs between workloads.
-func (p *planner) portsOf(s *service) portMap {
+func (p *planner) portMapOf(s *service) portMap {
 	ports := portMap{}
 	for _, port := range s.Ports {
-		target := p.before.PodPort(s.Object, port.Number, s.workloads[0])
+		target := p.originalMesh.PodPort(s.Object, port.Number, s.workloads[0])
 		for _, w := range s.workloads {
-			if target == 0 || p.before.PodPort(s.Object, port.Number, w) != target {
+			if target == 0 || p.originalMesh.PodPort(s.Object, port.Number, w) != target {
 				return nil
 			}
 		}

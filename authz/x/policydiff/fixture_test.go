@@ -14,37 +14,37 @@ import (
 
 // Each fixture begins with prose. Sections `before` and `after` are the two inputs, for Service/shop/cart; `report` is the
 // expected output.
-func TestFixtures(t *testing.T) {
+func TestCompareFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
-		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" + compare(t, sections["before"], sections["after"])
+		got := prose + "-- before --\n" + sections["before"] + "-- after --\n" + sections["after"] + "-- report --\n" + compareAndFormat(t, sections["before"], sections["after"])
 		return got
 	})
 }
 
-func compare(t *testing.T, before, after string) string {
+func compareAndFormat(t *testing.T, before, after string) string {
 	t.Helper()
-	report, err := policydiff.Compare(side(t, before), side(t, after), policydiff.Options{})
+	report, err := policydiff.Compare(newSide(t, before), newSide(t, after), policydiff.Options{})
 	if err != nil {
 		return "error: " + err.Error() + "\n"
 	}
 	var b strings.Builder
 	for _, c := range report.Changes {
-		fmt.Fprintf(&b, "%v\n    %s\n", c, c.Witness.Flags())
+		fmt.Fprintf(&b, "%v\n    %s\n", c, c.Witness.ShellArgs())
 	}
 	for _, e := range report.Edits {
-		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.What, e.Effect)
+		fmt.Fprintf(&b, "%s/%s %s, has an effect: %v\n", e.Namespace, e.Name, e.Kind, e.HasEffect)
 	}
 	c := report.Coverage
 	fmt.Fprintf(&b, "%d of %d alternatives, %d of %d clauses\n", c.Matched, c.Alternatives, c.Isolated, c.Clauses)
 	return b.String()
 }
 
-func side(t *testing.T, text string) policydiff.Side {
+func newSide(t *testing.T, text string) policydiff.Side {
 	t.Helper()
 	set, err := manifest.Read([]manifest.Source{{Name: "policies.yaml", Data: []byte(text)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policydiff.Side{Set: set, Options: proxypath.Options{Choice: manifest.Choice{For: "Service/shop/cart"}}, Paths: pathnorm.Base}
+	return policydiff.Side{Set: set, Options: proxypath.Options{TargetOptions: manifest.TargetOptions{For: "Service/shop/cart"}}, PathOptions: pathnorm.Base}
 }

@@ -30,9 +30,9 @@ import (
 
 // Side is one of the two sets, with the question what to compare for: the same target on both sides.
 type Side struct {
-	Set     *manifest.Set
-	Paths   pathnorm.Options // the mesh's normalisation
-	Options proxypath.Options
+	Set         *manifest.Set
+	PathOptions pathnorm.Options // the mesh's normalisation
+	Options     proxypath.Options
 }
 
 // Options of Compare.
@@ -51,105 +51,105 @@ type Options struct {
 type Report struct {
 	Changes []Change `json:"changes"`
 	// Edits are the policies that were added, removed or changed and that apply to the target on either side.
-	Edits    []Edit           `json:"edits"`
+	Edits    []PolicyEdit     `json:"edits"`
 	Coverage witness.Coverage `json:"coverage"`
 }
 
 // Change is every request found whose verdict changes from one to another for the same reasons.
 type Change struct {
-	Before Verdict `json:"before"`
-	After  Verdict `json:"after"`
+	Before Decision `json:"before"`
+	After  Decision `json:"after"`
 	// Witness is the simplest of the requests.
 	Witness query.Query `json:"-"`
 	// Flags ask for the witness with waypoint authz check.
 	Flags []string `json:"flags"`
 	// Requests counts them.
-	Requests int `json:"requests"`
+	RequestCount int `json:"requests"`
 
-	some []query.Query // for asking which edits are at work
+	samples []query.Query // for asking which edits are at work
 }
 
 // Verdict is what one side says.
-type Verdict struct {
+type Decision struct {
 	// Word is ALLOWED, DENIED, ASKED when the request passes if an extension provider agrees, or DEPENDS where the input does not tell who enforces the
 	// policies, and that matters.
-	Word string `json:"verdict"`
+	Result string `json:"verdict"`
 	// By says who decided: a policy and rule such as shop/readers rules[0], or in words what did not match.
-	By string `json:"by"`
+	DecidedBy string `json:"by"`
 	// Source is the policy's rule; zero when none matched.
 	Source authz.Source `json:"source,omitzero"`
 }
 
 // The words of verdicts.
 const (
-	Allowed = "ALLOWED"
-	Denied  = "DENIED"
-	Asked   = "ASKED"
-	Depends = "DEPENDS"
+	Allowed   = "ALLOWED"
+	Denied    = "DENIED"
+	Delegated = "ASKED"
+	Depends   = "DEPENDS"
 )
 
 // Edit is a policy that is not the same on both sides.
-type Edit struct {
+type PolicyEdit struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
-	What      string `json:"what"` // added, removed or changed
+	Kind      string `json:"what"` // added, removed or changed
 	// Effect tells whether any of the changes would not be there without this edit.
-	Effect bool `json:"effect"`
+	HasEffect bool `json:"effect"`
 }
 
 func (c Change) String() string {
-	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Word, c.After.Word, c.Before.By, c.After.By, &c.Witness)
+	return fmt.Sprintf("%s -> %s  %s -> %s: %v", c.Before.Result, c.After.Result, c.Before.DecidedBy, c.After.DecidedBy, &c.Witness)
 }
 
 // Compare asks both sides. An error is one of the policies.
 func Compare(before, after Side, o Options) (*Report, error) {
-	was, err := newJudge(before)
+	was, err := newSideEvaluator(before)
 	if err != nil {
 		return nil, fmt.Errorf("before: %w", err)
 	}
-	is, err := newJudge(after)
+	is, err := newSideEvaluator(after)
 	if err != nil {
 		return nil, fmt.Errorf("after: %w", err)
 	}
-	for side, j := range map[string]*judge{"before": was, "after": is} {
+	for side, j := range map[string]*sideEvaluator{"before": was, "after": is} {
 		for _, p := range j.proxies() {
-			if _, err := j.Rules(p); err != nil {
+			if _, err := j.RulesFor(p); err != nil {
 				return nil, fmt.Errorf("%s: %w", side, err)
 			}
 		}
 	}
-	edits, changed := editsOf(was.policies, is.policies)
+	edits, changed := diffPolicies(was.policies, is.policies)
 	report := &Report{Edits: edits}
 	if len(edits) == 0 && was.key() == is.key() {
 		return report, nil
 	}
 	issuers := slices.Concat(was.issuers, is.issuers)
-	found, err := witness.Of(asDialled(changed, o.Ports, was, is), witness.Options{Target: is.target(), Paths: after.Paths, Defaults: o.Defaults, Issuers: issuers, Ports: o.Ports, Limit: o.Limit})
+	found, err := witness.Generate(withServicePorts(changed, o.Ports, was, is), witness.Options{Target: is.witnessTarget(), PathOptions: after.PathOptions, Defaults: o.Defaults, Issuers: issuers, Ports: o.Ports, Limit: o.Limit})
 	if err != nil {
 		return nil, err
 	}
 	plain := len(found.Queries)
-	found.Queries = append(found.Queries, rewritten(found.Queries, was, is)...)
-	elsewhere := slices.Concat(found.Queries[:min(plain, maxElsewhere)], found.Queries[plain:])
-	const alike = 3 // policies may tell them apart, but each of a hundred gateways would take too long
-	tried := map[[2]string]int{{}: alike}
+	found.Queries = append(found.Queries, preRewriteRequests(found.Queries, was, is)...)
+	perClient := slices.Concat(found.Queries[:min(plain, maxRequestsPerClient)], found.Queries[plain:])
+	const maxClientsPerPath = 3 // policies may tell them apart, but each of a hundred gateways would take too long
+	tried := map[[2]string]int{{}: maxClientsPerPath}
 	for _, client := range o.Clients {
-		ways := [2]string{was.otherWay(client), is.otherWay(client)}
-		if tried[ways]++; tried[ways] > alike {
+		pathKeys := [2]string{was.clientPathKey(client), is.clientPathKey(client)}
+		if tried[pathKeys]++; tried[pathKeys] > maxClientsPerPath {
 			continue
 		}
-		for _, q := range elsewhere {
+		for _, q := range perClient {
 			q.Source = client
 			found.Queries = append(found.Queries, q)
 		}
 	}
 	found.Coverage.Requests = len(found.Queries)
 	report.Coverage = found.Coverage
-	at := map[[2]Verdict]int{}
+	at := map[[2]Decision]int{}
 	for i := range found.Queries {
 		q := &found.Queries[i]
-		pair := [2]Verdict{was.decide(q), is.decide(q)}
-		if pair[0].Word == pair[1].Word && (pair[0].Word != Asked || pair[0].Source.Provider == pair[1].Source.Provider) {
+		pair := [2]Decision{was.decide(q), is.decide(q)}
+		if pair[0].Result == pair[1].Result && (pair[0].Result != Delegated || pair[0].Source.Provider == pair[1].Source.Provider) {
 			continue
 		}
 		j, known := at[pair]
@@ -159,11 +159,11 @@ func Compare(before, after Side, o Options) (*Report, error) {
 			report.Changes = append(report.Changes, Change{Before: pair[0], After: pair[1], Witness: *q})
 		}
 		c := &report.Changes[j]
-		if c.Requests++; len(c.some) < maxKept {
-			c.some = append(c.some, *q)
+		if c.RequestCount++; len(c.samples) < maxSamplesPerChange {
+			c.samples = append(c.samples, *q)
 		}
 		// Plain requests come first in the search; a later one is simpler only if it says less.
-		if weight(q) < weight(&c.Witness) {
+		if queryComplexity(q) < queryComplexity(&c.Witness) {
 			c.Witness = *q
 		}
 	}
@@ -172,10 +172,10 @@ func Compare(before, after Side, o Options) (*Report, error) {
 	}
 	// What opens comes first: it is what a reviewer must not miss.
 	slices.SortStableFunc(report.Changes, func(a, b Change) int {
-		return cmp.Or(-cmp.Compare(a.After.openness(), b.After.openness()), cmp.Compare(a.Before.By, b.Before.By), cmp.Compare(a.After.By, b.After.By))
+		return cmp.Or(-cmp.Compare(a.After.permissiveness(), b.After.permissiveness()), cmp.Compare(a.Before.DecidedBy, b.Before.DecidedBy), cmp.Compare(a.After.DecidedBy, b.After.DecidedBy))
 	})
 	for i := range report.Edits {
-		if err := report.ascribe(&report.Edits[i], was, is); err != nil {
+		if err := report.markEffect(&report.Edits[i], was, is); err != nil {
 			return nil, err
 		}
 	}
@@ -183,13 +183,13 @@ func Compare(before, after Side, o Options) (*Report, error) {
 }
 
 // rewritten are requests that routes make into those of the search: the constants of policies are what a proxy sees, and not what a client sends.
-func rewritten(all []query.Query, sides ...*judge) []query.Query {
+func preRewriteRequests(all []query.Query, sides ...*sideEvaluator) []query.Query {
 	var out []query.Query
-	for i := 0; i < len(all) && len(out) < maxElsewhere; i++ {
+	for i := 0; i < len(all) && len(out) < maxRequestsPerClient; i++ {
 		for _, j := range sides {
-			for _, r := range j.Set.Routes(j.plan.Object) {
+			for _, r := range j.Set.Routes(j.plan.Destination) {
 				if !all[i].TCP {
-					out = append(out, r.Toward(all[i])...)
+					out = append(out, r.InverseRequests(all[i])...)
 				}
 			}
 		}
@@ -198,7 +198,7 @@ func rewritten(all []query.Query, sides ...*judge) []query.Query {
 }
 
 // weight is how much a query says. That a client has no identity is more to believe than that it has one.
-func weight(q *query.Query) int {
+func queryComplexity(q *query.Query) int {
 	n := len(q.Args())
 	if q.Source == "" {
 		n += 3
@@ -207,24 +207,24 @@ func weight(q *query.Query) int {
 }
 
 // maxKept bounds the requests of a change that are asked again for each edit.
-const maxKept = 50
+const maxSamplesPerChange = 50
 
 // maxElsewhere bounds the requests that are made again for each client that goes another way: those that show each rule come first.
-const maxElsewhere = 5000
+const maxRequestsPerClient = 5000
 
 // ascribe finds out whether an edit is at work: whether on either side some verdict of a change would be another if this policy
 // were as it is on the other side.
-func (r *Report) ascribe(e *Edit, was, is *judge) error {
-	for _, side := range [][2]*judge{{was, is}, {is, was}} {
-		swapped := side[0].swap(e, side[1].Set)
+func (r *Report) markEffect(e *PolicyEdit, was, is *sideEvaluator) error {
+	for _, side := range [][2]*sideEvaluator{{was, is}, {is, was}} {
+		swapped := side[0].withPolicyFrom(e, side[1].Set)
 		for _, c := range r.Changes {
-			for i := range c.some {
-				a, b := swapped.decide(&c.some[i]).Word, side[0].decide(&c.some[i]).Word
+			for i := range c.samples {
+				a, b := swapped.decide(&c.samples[i]).Result, side[0].decide(&c.samples[i]).Result
 				if err := cmp.Or(swapped.err, side[0].err); err != nil {
 					return err
 				}
 				if a != b {
-					e.Effect = true
+					e.HasEffect = true
 					return nil
 				}
 			}
@@ -233,12 +233,12 @@ func (r *Report) ascribe(e *Edit, was, is *judge) error {
 	return nil
 }
 
-func (v Verdict) openness() int {
-	return map[string]int{Denied: 0, Depends: 1, Asked: 2, Allowed: 3}[v.Word]
+func (v Decision) permissiveness() int {
+	return map[string]int{Denied: 0, Depends: 1, Delegated: 2, Allowed: 3}[v.Result]
 }
 
 // editsOf compares by name, and lists all policies of both sides with those that differ first.
-func editsOf(before, after []istio.Policy) (edits []Edit, all []istio.Policy) {
+func diffPolicies(before, after []istio.Policy) (edits []PolicyEdit, all []istio.Policy) {
 	var same []istio.Policy
 	byName := func(list []istio.Policy) map[[2]string]*istio.Policy {
 		out := make(map[[2]string]*istio.Policy, len(list))
@@ -252,20 +252,22 @@ func editsOf(before, after []istio.Policy) (edits []Edit, all []istio.Policy) {
 		p := &before[i]
 		switch o := is[[2]string{p.Namespace, p.Name}]; {
 		case o == nil:
-			edits, all = append(edits, Edit{Namespace: p.Namespace, Name: p.Name, What: "removed"}), append(all, *p)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "removed"}), append(all, *p)
 		case !proto.Equal(o.Spec, p.Spec) || o.Annotations[istio.DryRun] != p.Annotations[istio.DryRun]:
-			edits, all = append(edits, Edit{Namespace: p.Namespace, Name: p.Name, What: "changed"}), append(all, *p, *o)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "changed"}), append(all, *p, *o)
 		default:
 			same = append(same, *p)
 		}
 	}
 	for i := range after {
 		if p := &after[i]; was[[2]string{p.Namespace, p.Name}] == nil {
-			edits, all = append(edits, Edit{Namespace: p.Namespace, Name: p.Name, What: "added"}), append(all, *p)
+			edits, all = append(edits, PolicyEdit{Namespace: p.Namespace, Name: p.Name, Kind: "added"}), append(all, *p)
 		}
 	}
 	return edits, append(all, same...)
 }
 
 // Opens is above zero for a change that lets more through, below zero for one that lets through less.
-func (c *Change) Opens() int { return c.After.openness() - c.Before.openness() }
+func (c *Change) PermissivenessDelta() int {
+	return c.After.permissiveness() - c.Before.permissiveness()
+}

@@ -11,15 +11,15 @@ import (
 )
 
 // asDialled writes the ports in policies that the pods' own proxies enforce, which are those of containers, as the Service's: requests are made of what clients dial.
-func asDialled(policies []istio.Policy, ports []uint16, sides ...*judge) []istio.Policy {
-	dialled := map[string][]string{}
+func withServicePorts(policies []istio.Policy, ports []uint16, sides ...*sideEvaluator) []istio.Policy {
+	servicePorts := map[string][]string{}
 	for _, port := range ports {
 		for _, j := range sides {
 			for _, p := range j.proxies() {
 				if w := p.Target.Workload; w != nil {
-					at, as := strconv.Itoa(int(j.Set.PodPort(j.plan.Object, port, w))), strconv.Itoa(int(port))
-					if !slices.Contains(dialled[at], as) {
-						dialled[at] = append(dialled[at], as)
+					at, as := strconv.Itoa(int(j.Set.PodPort(j.plan.Destination, port, w))), strconv.Itoa(int(port))
+					if !slices.Contains(servicePorts[at], as) {
+						servicePorts[at] = append(servicePorts[at], as)
 					}
 				}
 			}
@@ -27,7 +27,7 @@ func asDialled(policies []istio.Policy, ports []uint16, sides ...*judge) []istio
 	}
 	translate := func(values []string) (out []string) {
 		for _, v := range values {
-			if as := dialled[v]; as != nil {
+			if as := servicePorts[v]; as != nil {
 				out = append(out, as...)
 			} else {
 				out = append(out, v) // nobody can dial it
@@ -38,7 +38,7 @@ func asDialled(policies []istio.Policy, ports []uint16, sides ...*judge) []istio
 	out := slices.Clone(policies)
 	for i := range out {
 		p := &out[i]
-		if len(dialled) == 0 || len(manifest.Refs(p)) > 0 {
+		if len(servicePorts) == 0 || len(manifest.TargetRefs(p)) > 0 {
 			continue
 		}
 		p.Spec = proto.CloneOf(p.Spec)

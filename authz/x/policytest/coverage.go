@@ -15,19 +15,19 @@ type Coverage struct {
 	Alternatives int `json:"alternatives"`
 	Hit          int `json:"hit"`
 	// Missed are the alternatives that no case hits.
-	Missed []Missed `json:"missed,omitempty"`
+	Missed []MissedAlternative `json:"missed,omitempty"`
 	// Uncounted are policies without targetRefs of which no case is about the pods.
-	Uncounted []string `json:"uncounted,omitempty"`
+	ExcludedPolicies []string `json:"uncounted,omitempty"`
 }
 
 // Missed is an alternative that no case hits.
-type Missed struct {
-	Policy string `json:"policy"` // namespace/name
-	Part   string `json:"part"`   // rules[0] from[1] to[0]
-	Field  string `json:"field"`  // the part's place in the policy, for its line
-	Index  int    `json:"-"`      // of the policy
+type MissedAlternative struct {
+	Policy      string `json:"policy"` // namespace/name
+	Part        string `json:"part"`   // rules[0] from[1] to[0]
+	Field       string `json:"field"`  // the part's place in the policy, for its line
+	PolicyIndex int    `json:"-"`      // of the policy
 	// Why is "" or what keeps every case from hitting it: no case is about a target of the policy.
-	Why string `json:"why,omitempty"`
+	Reason string `json:"why,omitempty"`
 }
 
 // Percent of the alternatives that are hit; 100 when there are none.
@@ -39,48 +39,48 @@ func (c Coverage) Percent() float64 {
 }
 
 // cover collects hits.
-type cover struct {
-	all     []dnf.Alternative
-	hit     []bool
-	applied []bool // by policy: some case is about a target of it, or hits it on the way
-	policy  []istio.Policy
-	of      [][]int // alternatives by policy
+type coverageTracker struct {
+	alternatives         []dnf.Alternative
+	hit                  []bool
+	policyApplied        []bool // by policy: some case is about a target of it, or hits it on the way
+	policies             []istio.Policy
+	alternativesByPolicy [][]int // alternatives by policy
 }
 
-func newCover(policies []istio.Policy) cover {
-	all := dnf.Of(policies)
+func newCoverageTracker(policies []istio.Policy) coverageTracker {
+	all := dnf.Expand(policies)
 	of := make([][]int, len(policies))
 	for i := range all {
-		of[all[i].Policy] = append(of[all[i].Policy], i)
+		of[all[i].PolicyIndex] = append(of[all[i].PolicyIndex], i)
 	}
-	return cover{all: all, hit: make([]bool, len(all)), applied: make([]bool, len(policies)), policy: policies, of: of}
+	return coverageTracker{alternatives: all, hit: make([]bool, len(all)), policyApplied: make([]bool, len(policies)), policies: policies, alternativesByPolicy: of}
 }
 
 // asked is an alternative as requests for one target are put to it.
-type asked struct {
-	matcher dnf.Matcher
-	order   int // of its action in a chain
-	hit     *bool
-	applied *bool // of its policy
+type coverageProbe struct {
+	matcher       dnf.Matcher
+	order         int // of its action in a chain
+	hit           *bool
+	policyApplied *bool // of its policy
 }
 
 // order in which actions are asked.
-func order(action string) int {
+func actionOrder(action string) int {
 	return map[string]int{"CUSTOM": 0, "AUDIT": 1, "DENY": 2, "ALLOW": 3}[action]
 }
 
 // ask marks the alternative if the request matches and reaches it.
-func (a *asked) ask(r *authz.Request, v *authz.Verdict) {
+func (a *coverageProbe) record(r *authz.Request, v *authz.Verdict) {
 	if *a.hit || !a.matcher.Match(r) {
 		return
 	}
-	if v.Allowed || order(deciding(v)) >= a.order {
-		*a.hit, *a.applied = true, true
+	if v.Allowed || actionOrder(decidingAction(v)) >= a.order {
+		*a.hit, *a.policyApplied = true, true
 	}
 }
 
 // deciding is the action that a verdict comes from.
-func deciding(v *authz.Verdict) string {
+func decidingAction(v *authz.Verdict) string {
 	if v.Source.Provider != "" {
 		return "CUSTOM"
 	}
@@ -88,10 +88,10 @@ func deciding(v *authz.Verdict) string {
 }
 
 // asksOf are the alternatives of those of some policies that apply to a target.
-func (c *cover) asksOf(places []int, t istio.Target) ([]asked, error) {
-	var out []asked
-	for _, i := range places {
-		rules, err := istio.Compile(c.policy[i:i+1], t)
+func (c *coverageTracker) probesFor(indexes []int, t istio.Target) ([]coverageProbe, error) {
+	var out []coverageProbe
+	for _, i := range indexes {
+		rules, err := istio.Compile(c.policies[i:i+1], t)
 		if err != nil {
 			return nil, err
 		}
@@ -102,31 +102,31 @@ func (c *cover) asksOf(places []int, t istio.Target) ([]asked, error) {
 		if len(chain) == 0 {
 			continue
 		}
-		if len(c.of[i]) == 0 { // it has nothing that could be missed
-			c.applied[i] = true
+		if len(c.alternativesByPolicy[i]) == 0 { // it has nothing that could be missed
+			c.policyApplied[i] = true
 		}
-		for _, j := range c.of[i] {
-			a := &c.all[j]
+		for _, j := range c.alternativesByPolicy[i] {
+			a := &c.alternatives[j]
 			m, err := a.Matcher(t)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", a.Where(), err)
+				return nil, fmt.Errorf("%s: %w", a.Location(), err)
 			}
-			out = append(out, asked{m, order(a.Action().String()), &c.hit[j], &c.applied[i]})
+			out = append(out, coverageProbe{m, actionOrder(a.Action().String()), &c.hit[j], &c.policyApplied[i]})
 		}
 	}
 	return out, nil
 }
 
-func (c *cover) result() Coverage {
+func (c *coverageTracker) result() Coverage {
 	var out Coverage
-	for i := range c.policy {
-		if p := &c.policy[i]; !refers(p) && !c.applied[i] {
-			out.Uncounted = append(out.Uncounted, p.Namespace+"/"+p.Name)
+	for i := range c.policies {
+		if p := &c.policies[i]; !hasTargetRefs(p) && !c.policyApplied[i] {
+			out.ExcludedPolicies = append(out.ExcludedPolicies, p.Namespace+"/"+p.Name)
 		}
 	}
-	for i := range c.all {
-		a := &c.all[i]
-		if !refers(a.Object()) && !c.applied[a.Policy] {
+	for i := range c.alternatives {
+		a := &c.alternatives[i]
+		if !hasTargetRefs(a.Policy()) && !c.policyApplied[a.PolicyIndex] {
 			continue
 		}
 		out.Alternatives++
@@ -134,27 +134,27 @@ func (c *cover) result() Coverage {
 			out.Hit++
 			continue
 		}
-		m := Missed{Policy: a.Object().Namespace + "/" + a.Object().Name, Part: a.Part(), Index: a.Policy, Field: field(a)}
-		if !c.applied[a.Policy] {
-			m.Why = "no case has a target that this policy applies to"
+		m := MissedAlternative{Policy: a.Policy().Namespace + "/" + a.Policy().Name, Part: a.LocationInPolicy(), PolicyIndex: a.PolicyIndex, Field: alternativeField(a)}
+		if !c.policyApplied[a.PolicyIndex] {
+			m.Reason = "no case has a target that this policy applies to"
 		}
 		out.Missed = append(out.Missed, m)
 	}
 	return out
 }
 
-func refers(p *istio.Policy) bool {
+func hasTargetRefs(p *istio.Policy) bool {
 	return p.Spec.GetTargetRef() != nil || len(p.Spec.GetTargetRefs()) > 0
 }
 
 // field is the narrowest field that an alternative has to itself.
-func field(a *dnf.Alternative) string {
-	f := fmt.Sprintf("spec.rules[%d]", a.Rule)
+func alternativeField(a *dnf.Alternative) string {
+	f := fmt.Sprintf("spec.rules[%d]", a.RuleIndex)
 	switch {
-	case a.To > 0 || a.From < 0 && a.To >= 0:
-		return fmt.Sprintf("%s.to[%d]", f, a.To)
-	case a.From >= 0:
-		return fmt.Sprintf("%s.from[%d]", f, a.From)
+	case a.ToIndex > 0 || a.FromIndex < 0 && a.ToIndex >= 0:
+		return fmt.Sprintf("%s.to[%d]", f, a.ToIndex)
+	case a.FromIndex >= 0:
+		return fmt.Sprintf("%s.from[%d]", f, a.FromIndex)
 	}
 	return f
 }

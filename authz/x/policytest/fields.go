@@ -21,22 +21,22 @@ var (
 	requestFields = append([]string{"for"}, entryFields...)
 )
 
-func (p *parser) fields(n *yaml.Node, at string, f *fields, known []string) {
-	p.object(n, at, known, func(key string, v *yaml.Node) { p.field(key, v, at+"."+key, f) })
+func (p *parser) parseFields(n *yaml.Node, at string, f *fieldSetters, known []string) {
+	p.forEachKnownMember(n, at, known, func(key string, v *yaml.Node) { p.parseField(key, v, at+"."+key, f) })
 }
 
 // field reads one field of a request.
-func (p *parser) field(key string, n *yaml.Node, at string, f *fields) {
+func (p *parser) parseField(key string, n *yaml.Node, at string, f *fieldSetters) {
 	switch key {
 	case "jwt":
-		claims := p.plain(n, at)
+		claims := p.parseFreeformObject(n, at)
 		f.add(func(c *Case) { c.Query.Claims = claims })
 	case "headers":
-		headers := p.headers(n, at)
-		f.add(func(c *Case) { c.Query.Headers = merged(c.Query.Headers, headers) })
+		headers := p.parseHeaders(n, at)
+		f.add(func(c *Case) { c.Query.Headers = mergeHeaders(c.Query.Headers, headers) })
 	case "metadata":
 		filters := map[string]map[string]any{}
-		p.members(n, at, func(filter string, v *yaml.Node) { filters[filter] = p.plain(v, at+"."+filter) })
+		p.forEachMember(n, at, func(filter string, v *yaml.Node) { filters[filter] = p.parseFreeformObject(v, at+"."+filter) })
 		f.add(func(c *Case) { c.Query.Metadata = filters })
 	case "tcp":
 		var tcp bool
@@ -59,7 +59,7 @@ func (p *parser) field(key string, n *yaml.Node, at string, f *fields) {
 			*map[string]*netip.Addr{"sourceIp": &c.Query.SourceIP, "remoteIp": &c.Query.RemoteIP, "destinationIp": &c.Query.DestinationIP}[key] = addr
 		})
 	default:
-		text := p.text(n, at)
+		text := p.parseString(n, at)
 		switch {
 		case key == "source" && text == "nobody":
 			text = ""
@@ -75,9 +75,9 @@ func (p *parser) field(key string, n *yaml.Node, at string, f *fields) {
 	}
 }
 
-func (p *parser) headers(n *yaml.Node, at string) []query.Header {
+func (p *parser) parseHeaders(n *yaml.Node, at string) []query.Header {
 	var out []query.Header
-	p.members(n, at, func(name string, v *yaml.Node) {
+	p.forEachMember(n, at, func(name string, v *yaml.Node) {
 		if strings.HasPrefix(name, ":") || strings.EqualFold(name, "host") {
 			p.fail(v, at+"."+name, "cannot be set as a header; use the method, path, host or scheme field")
 		}
@@ -86,14 +86,14 @@ func (p *parser) headers(n *yaml.Node, at string) []query.Header {
 			values = v.Content
 		}
 		for _, one := range values {
-			out = append(out, query.Header{Name: name, Value: p.text(one, at+"."+name)})
+			out = append(out, query.Header{Name: name, Value: p.parseString(one, at+"."+name)})
 		}
 	})
 	return out
 }
 
 // merged puts headers in place of those of the same name.
-func merged(old, more []query.Header) []query.Header {
+func mergeHeaders(old, more []query.Header) []query.Header {
 	out := slices.DeleteFunc(slices.Clone(old), func(h query.Header) bool {
 		return slices.ContainsFunc(more, func(m query.Header) bool { return strings.EqualFold(h.Name, m.Name) })
 	})
@@ -101,7 +101,7 @@ func merged(old, more []query.Header) []query.Header {
 }
 
 // plain reads an object of any shape.
-func (p *parser) plain(n *yaml.Node, at string) map[string]any {
+func (p *parser) parseFreeformObject(n *yaml.Node, at string) map[string]any {
 	if n.Kind != yaml.MappingNode {
 		p.fail(n, at, "expected an object")
 		return nil
@@ -117,14 +117,14 @@ func (p *parser) plain(n *yaml.Node, at string) map[string]any {
 	return m
 }
 
-func (p *parser) text(n *yaml.Node, at string) string {
+func (p *parser) parseString(n *yaml.Node, at string) string {
 	if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
 		p.fail(n, at, "expected a string")
 	}
 	return n.Value
 }
 
-func (p *parser) items(n *yaml.Node) []*yaml.Node {
+func (p *parser) listItems(n *yaml.Node) []*yaml.Node {
 	if n == nil {
 		return nil
 	}
@@ -139,8 +139,8 @@ func (p *parser) items(n *yaml.Node) []*yaml.Node {
 const maxMerges = 10_000
 
 // members walks an object. What is merged into it (<<) counts where the object itself does not say otherwise.
-func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.Node)) bool {
-	n = resolved(n)
+func (p *parser) forEachMember(n *yaml.Node, at string, each func(key string, v *yaml.Node)) bool {
+	n = resolveAlias(n)
 	if n.Kind != yaml.MappingNode {
 		p.fail(n, at, "expected an object")
 		return false
@@ -148,7 +148,7 @@ func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.
 	seen := map[string]bool{}
 	var merged []*yaml.Node
 	for i := 0; i+1 < len(n.Content); i += 2 {
-		key, v := n.Content[i], resolved(n.Content[i+1])
+		key, v := n.Content[i], resolveAlias(n.Content[i+1])
 		switch {
 		case key.ShortTag() == "!!merge" && v.Kind == yaml.SequenceNode:
 			merged = append(merged, v.Content...)
@@ -163,13 +163,13 @@ func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.
 		each(key.Value, v)
 	}
 	for _, m := range merged {
-		if p.merges++; p.merges > maxMerges {
-			if p.merges == maxMerges+1 {
+		if p.mergeCount++; p.mergeCount > maxMerges {
+			if p.mergeCount == maxMerges+1 {
 				p.fail(n, at, "YAML merge keys are recursive or too numerous")
 			}
 			return false
 		}
-		p.members(m, at, func(key string, v *yaml.Node) {
+		p.forEachMember(m, at, func(key string, v *yaml.Node) {
 			if !seen[key] {
 				seen[key] = true
 				each(key, v)
@@ -180,8 +180,8 @@ func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.
 }
 
 // object walks an object whose fields are known.
-func (p *parser) object(n *yaml.Node, at string, known []string, each func(key string, v *yaml.Node)) bool {
-	return p.members(n, at, func(key string, v *yaml.Node) {
+func (p *parser) forEachKnownMember(n *yaml.Node, at string, known []string, each func(key string, v *yaml.Node)) bool {
+	return p.forEachMember(n, at, func(key string, v *yaml.Node) {
 		if slices.Contains(known, key) {
 			each(key, v)
 			return
@@ -197,7 +197,7 @@ func (p *parser) object(n *yaml.Node, at string, known []string, each func(key s
 }
 
 // splitBy reads the policy of an expectation; rule is -1 for any.
-func splitBy(by string) (policy string, rule int, ok bool) {
+func parseExpectedPolicy(by string) (policy string, rule int, ok bool) {
 	if by == "none" {
 		return by, -1, true
 	}

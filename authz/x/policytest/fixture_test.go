@@ -12,11 +12,11 @@ import (
 
 // Each fixture begins with prose. Section `policies` is the input, `cases` the table; `result` and, where the file has it,
 // `junit` are the expected output.
-func TestFixtures(t *testing.T) {
+func TestRunFixtures(t *testing.T) {
 	fixture.Run(t, "testdata/*.txt", func(t *testing.T, text string) string {
 		prose, sections := fixture.Parse(text)
 		got := prose + "-- policies --\n" + sections["policies"] + "-- cases --\n" + sections["cases"]
-		result, junit := run(t, sections["policies"], sections["cases"])
+		result, junit := runTable(t, sections["policies"], sections["cases"])
 		got += "-- result --\n" + result
 		if _, ok := sections["junit"]; ok {
 			got += "-- junit --\n" + junit
@@ -25,7 +25,7 @@ func TestFixtures(t *testing.T) {
 	})
 }
 
-func run(t *testing.T, policies, table string) (text, junit string) {
+func runTable(t *testing.T, policies, table string) (text, junit string) {
 	t.Helper()
 	cases, err := policytest.Parse("cases.yaml", []byte(table))
 	if err != nil {
@@ -35,13 +35,13 @@ func run(t *testing.T, policies, table string) (text, junit string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	against := policytest.Against{Set: set, Paths: pathnorm.Base}
+	against := policytest.Environment{Set: set, PathOptions: pathnorm.Base}
 	result, err := against.Run(cases)
 	if err != nil {
 		return "error:\n" + err.Error() + "\n", ""
 	}
 	var a, b strings.Builder
-	if err := result.WriteText(&a, func(policy int, field string) string { return set.Policies[policy].At(field).String() }); err != nil {
+	if err := result.WriteText(&a, func(policy int, field string) string { return set.Policies[policy].PlaceOf(field).String() }); err != nil {
 		t.Fatal(err)
 	}
 	if err := result.WriteJUnit(&b); err != nil {

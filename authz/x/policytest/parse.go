@@ -43,7 +43,7 @@ import (
 // The error is [Errors].
 func Parse(file string, data []byte) ([]Case, error) {
 	p := &parser{file: file}
-	data, err := manifest.Text(data)
+	data, err := manifest.DecodeText(data)
 	if err != nil {
 		return nil, Errors{{File: file, Line: 1, Problem: err.Error()}}
 	}
@@ -52,12 +52,12 @@ func Parse(file string, data []byte) ([]Case, error) {
 	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
 		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
-		if line, cause := manifest.Pasted(data); line > 0 {
+		if line, cause := manifest.FindPasteArtifact(data); line > 0 {
 			return nil, Errors{{File: file, Line: line, Problem: "invalid YAML: " + cause}}
 		}
 		return nil, Errors{{File: file, Problem: strings.TrimPrefix(err.Error(), "yaml: ")}}
 	}
-	cases := p.table(doc.Content[0])
+	cases := p.parseTable(doc.Content[0])
 	if err := d.Decode(&second); err != io.EOF {
 		p.fail(&second, "", "the file must contain only one YAML document")
 	}
@@ -102,17 +102,17 @@ func (e Errors) Error() string {
 }
 
 type parser struct {
-	file     string
-	errors   Errors
-	defaults fields
-	clients  map[string]client
-	merges   int
+	file       string
+	errors     Errors
+	defaults   fieldSetters
+	clients    map[string]tableEntry
+	mergeCount int
 }
 
 // client is an entry of from, with the name that it has in reports.
-type client struct {
+type tableEntry struct {
 	name   string
-	fields fields
+	fields fieldSetters
 }
 
 func (p *parser) fail(n *yaml.Node, field, format string, args ...any) {
@@ -120,41 +120,41 @@ func (p *parser) fail(n *yaml.Node, field, format string, args ...any) {
 }
 
 // table reads the document.
-func (p *parser) table(n *yaml.Node) []Case {
-	p.clients = map[string]client{}
+func (p *parser) parseTable(n *yaml.Node) []Case {
+	p.clients = map[string]tableEntry{}
 	var cases *yaml.Node
-	p.object(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
+	p.forEachKnownMember(n, "", []string{"defaults", "clients", "cases"}, func(key string, v *yaml.Node) {
 		switch key {
 		case "defaults":
-			p.fields(v, "defaults", &p.defaults, requestFields)
+			p.parseFields(v, "defaults", &p.defaults, requestFields)
 		case "clients":
-			p.members(v, "clients", func(name string, v *yaml.Node) {
+			p.forEachMember(v, "clients", func(name string, v *yaml.Node) {
 				at := "clients." + name
 				if name == "nobody" {
 					p.fail(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
-				p.clients[name] = client{name, p.clientFields(v, at)}
+				p.clients[name] = tableEntry{name, p.parseClientFields(v, at)}
 			})
 		case "cases":
 			cases = v
 		}
 	})
 	var out []Case
-	for i, c := range p.items(cases) {
-		out = append(out, p.testCase(resolved(c), fmt.Sprintf("cases[%d]", i))...)
+	for i, c := range p.listItems(cases) {
+		out = append(out, p.parseCase(resolveAlias(c), fmt.Sprintf("cases[%d]", i))...)
 	}
 	return out
 }
 
 // testCase reads one entry of cases and multiplies it out.
-func (p *parser) testCase(n *yaml.Node, at string) []Case {
+func (p *parser) parseCase(n *yaml.Node, at string) []Case {
 	c := Case{File: p.file, Line: n.Line}
-	var own fields
+	var own fieldSetters
 	var from, to, expect *yaml.Node
-	ok := p.object(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...), func(key string, v *yaml.Node) {
+	ok := p.forEachKnownMember(n, at, append([]string{"name", "from", "to", "expect", "by"}, requestFields...), func(key string, v *yaml.Node) {
 		switch key {
 		case "name":
-			c.Name = p.text(v, at+".name")
+			c.Name = p.parseString(v, at+".name")
 		case "from":
 			from = v
 		case "to":
@@ -162,12 +162,12 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 		case "expect":
 			expect = v
 		case "by":
-			c.Expect.By = p.text(v, at+".by")
-			if _, _, ok := splitBy(c.Expect.By); !ok {
-				p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none", c.Expect.By)
+			c.Expect.DecidedBy = p.parseString(v, at+".by")
+			if _, _, ok := parseExpectedPolicy(c.Expect.DecidedBy); !ok {
+				p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none", c.Expect.DecidedBy)
 			}
 		default:
-			p.field(key, v, at+"."+key, &own)
+			p.parseField(key, v, at+"."+key, &own)
 		}
 	})
 	if !ok {
@@ -180,18 +180,18 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 		p.fail(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
-	clients := p.listOf(from, at+".from", p.client)
-	operations := p.listOf(to, at+".to", p.operation)
-	verdicts := p.verdicts(expect, at+".expect", &clients, len(operations), from != nil)
-	if verdicts == nil {
+	clients := p.parseEntries(from, at+".from", p.parseClient)
+	operations := p.parseEntries(to, at+".to", p.parseOperation)
+	decisions := p.parseDecisionMatrix(expect, at+".expect", &clients, len(operations), from != nil)
+	if decisions == nil {
 		return nil
 	}
 	var out []Case
-	for i, who := range clients {
-		for j, what := range operations {
+	for i, caller := range clients {
+		for j, operation := range operations {
 			one := c
-			one.Expect.Verdict = verdicts[i][j]
-			for _, f := range []*fields{&p.defaults, &own, &who.fields, &what.fields} {
+			one.Expect.Decision = decisions[i][j]
+			for _, f := range []*fieldSetters{&p.defaults, &own, &caller.fields, &operation.fields} {
 				f.apply(&one)
 			}
 			if !one.Query.TCP {
@@ -202,7 +202,7 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 					one.Query.Path = "/"
 				}
 			}
-			if names := joined(who.name, what.name); names != "" && (len(clients) > 1 || len(operations) > 1) {
+			if names := joinNonEmpty(caller.name, operation.name); names != "" && (len(clients) > 1 || len(operations) > 1) {
 				one.Name += " (" + names + ")"
 			}
 			out = append(out, one)
@@ -211,20 +211,20 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 	return out
 }
 
-func joined(parts ...string) string {
+func joinNonEmpty(parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(s string) bool { return s == "" }), ", ")
 }
 
 // verdicts reads expect, as a verdict for each client and operation. An object names the clients itself.
-func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations int, hasFrom bool) [][]Verdict {
+func (p *parser) parseDecisionMatrix(n *yaml.Node, at string, clients *[]tableEntry, operations int, hasFrom bool) [][]Decision {
 	if n.Kind != yaml.MappingNode {
-		v, ok := p.verdict(n, at)
+		v, ok := p.parseDecision(n, at)
 		if !ok {
 			return nil
 		}
-		out := make([][]Verdict, len(*clients))
+		out := make([][]Decision, len(*clients))
 		for i := range out {
-			out[i] = slices.Repeat([]Verdict{v}, operations)
+			out[i] = slices.Repeat([]Decision{v}, operations)
 		}
 		return out
 	}
@@ -233,24 +233,24 @@ func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations
 		return nil
 	}
 	*clients = nil
-	var out [][]Verdict
+	var out [][]Decision
 	ok := true
-	p.members(n, at, func(name string, v *yaml.Node) {
+	p.forEachMember(n, at, func(name string, v *yaml.Node) {
 		key := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!str", Value: name, Line: v.Line}
-		*clients = append(*clients, p.client(key, at+"."+name))
+		*clients = append(*clients, p.parseClient(key, at+"."+name))
 		if v.Kind != yaml.SequenceNode {
-			one, good := p.verdict(v, at+"."+name)
+			one, good := p.parseDecision(v, at+"."+name)
 			ok = ok && good
-			out = append(out, slices.Repeat([]Verdict{one}, operations))
+			out = append(out, slices.Repeat([]Decision{one}, operations))
 			return
 		}
 		if len(v.Content) != operations {
 			p.fail(v, at+"."+name, "got %d expected decisions for %d operations", len(v.Content), operations)
 			ok = false
 		}
-		var row []Verdict
+		var row []Decision
 		for i, item := range v.Content {
-			one, good := p.verdict(item, fmt.Sprintf("%s.%s[%d]", at, name, i))
+			one, good := p.parseDecision(item, fmt.Sprintf("%s.%s[%d]", at, name, i))
 			ok = ok && good
 			row = append(row, one)
 		}
@@ -262,8 +262,8 @@ func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations
 	return out
 }
 
-func (p *parser) verdict(n *yaml.Node, at string) (Verdict, bool) {
-	v, ok := parseVerdict(n.Value)
+func (p *parser) parseDecision(n *yaml.Node, at string) (Decision, bool) {
+	v, ok := decisionFromString(n.Value)
 	if !ok || n.Kind != yaml.ScalarNode {
 		p.fail(n, at, "invalid value %q: must be allow, deny or ask", n.Value)
 	}
@@ -271,24 +271,24 @@ func (p *parser) verdict(n *yaml.Node, at string) (Verdict, bool) {
 }
 
 // listOf reads one entry or a list of them; nothing is one entry without fields.
-func (p *parser) listOf(n *yaml.Node, at string, read func(*yaml.Node, string) client) []client {
+func (p *parser) parseEntries(n *yaml.Node, at string, read func(*yaml.Node, string) tableEntry) []tableEntry {
 	switch {
 	case n == nil:
-		return []client{{}}
+		return []tableEntry{{}}
 	case n.Kind != yaml.SequenceNode:
-		return []client{read(n, at)}
+		return []tableEntry{read(n, at)}
 	case len(n.Content) == 0:
 		p.fail(n, at, "the list must not be empty")
 	}
-	var out []client
+	var out []tableEntry
 	for i, item := range n.Content {
-		out = append(out, read(resolved(item), fmt.Sprintf("%s[%d]", at, i)))
+		out = append(out, read(resolveAlias(item), fmt.Sprintf("%s[%d]", at, i)))
 	}
 	return out
 }
 
 // resolved follows an alias.
-func resolved(n *yaml.Node) *yaml.Node {
+func resolveAlias(n *yaml.Node) *yaml.Node {
 	if n.Kind == yaml.AliasNode {
 		return n.Alias
 	}
@@ -296,12 +296,12 @@ func resolved(n *yaml.Node) *yaml.Node {
 }
 
 // client reads an entry of from.
-func (p *parser) client(n *yaml.Node, at string) client {
+func (p *parser) parseClient(n *yaml.Node, at string) tableEntry {
 	if n.Kind != yaml.ScalarNode {
-		f := p.clientFields(n, at)
-		return client{f.name(), f}
+		f := p.parseClientFields(n, at)
+		return tableEntry{f.describe(), f}
 	}
-	name := p.text(n, at)
+	name := p.parseString(n, at)
 	if c, ok := p.clients[name]; ok {
 		return c
 	}
@@ -311,29 +311,29 @@ func (p *parser) client(n *yaml.Node, at string) client {
 			known = append(known, "nobody")
 		}
 		p.fail(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
-		return client{}
+		return tableEntry{}
 	}
-	return client{name, p.clientFields(n, at)}
+	return tableEntry{name, p.parseClientFields(n, at)}
 }
 
-func (p *parser) clientFields(n *yaml.Node, at string) fields {
-	var f fields
+func (p *parser) parseClientFields(n *yaml.Node, at string) fieldSetters {
+	var f fieldSetters
 	if n.Kind == yaml.ScalarNode {
-		p.field("source", n, at, &f)
+		p.parseField("source", n, at, &f)
 		return f
 	}
-	p.fields(n, at, &f, entryFields)
+	p.parseFields(n, at, &f, entryFields)
 	return f
 }
 
 // operation reads an entry of to.
-func (p *parser) operation(n *yaml.Node, at string) client {
-	var f fields
+func (p *parser) parseOperation(n *yaml.Node, at string) tableEntry {
+	var f fieldSetters
 	if n.Kind != yaml.ScalarNode {
-		p.fields(n, at, &f, entryFields)
-		return client{f.name(), f}
+		p.parseFields(n, at, &f, entryFields)
+		return tableEntry{f.describe(), f}
 	}
-	words := strings.Fields(p.text(n, at))
+	words := strings.Fields(p.parseString(n, at))
 	switch {
 	case len(words) == 1 && words[0] == "TCP":
 		f.add(func(c *Case) { c.Query.TCP = true })
@@ -344,22 +344,22 @@ func (p *parser) operation(n *yaml.Node, at string) client {
 	default:
 		p.fail(n, at, "invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
-	return client{n.Value, f}
+	return tableEntry{n.Value, f}
 }
 
 // fields are what an object sets in a case, in order.
-type fields struct{ set []func(*Case) }
+type fieldSetters struct{ setters []func(*Case) }
 
-func (f *fields) add(set func(*Case)) { f.set = append(f.set, set) }
+func (f *fieldSetters) add(set func(*Case)) { f.setters = append(f.setters, set) }
 
-func (f *fields) apply(c *Case) {
-	for _, set := range f.set {
+func (f *fieldSetters) apply(c *Case) {
+	for _, set := range f.setters {
 		set(c)
 	}
 }
 
 // name describes an entry by what it sets.
-func (f *fields) name() string {
+func (f *fieldSetters) describe() string {
 	var c Case
 	f.apply(&c)
 	var words []string
@@ -376,7 +376,7 @@ func (f *fields) name() string {
 		add(h.Name + ": " + h.Value)
 	}
 	if rest := (query.Query{Claims: q.Claims, SourceIP: q.SourceIP, RemoteIP: q.RemoteIP, Port: q.Port, TCP: q.TCP}); len(rest.Args()) > 0 {
-		add(rest.Flags())
+		add(rest.ShellArgs())
 	}
 	return strings.Join(words, " ")
 }

@@ -40,40 +40,40 @@ type Case struct {
 }
 
 // Where is the case's place, for an editor.
-func (c *Case) Where() string { return fmt.Sprintf("%s:%d", c.File, c.Line) }
+func (c *Case) Location() string { return fmt.Sprintf("%s:%d", c.File, c.Line) }
 
 // Expectation is a verdict, and optionally who gives it.
 type Expectation struct {
-	Verdict Verdict
+	Decision Decision
 	// By is <namespace>/<name> of a policy, optionally with a rule in brackets; "none" for no policy; "" for any.
-	By string
+	DecidedBy string
 }
 
 func (e Expectation) String() string {
-	if e.By == "" {
-		return string(e.Verdict)
+	if e.DecidedBy == "" {
+		return string(e.Decision)
 	}
-	return string(e.Verdict) + " by " + e.By
+	return string(e.Decision) + " by " + e.DecidedBy
 }
 
 // Verdict is what becomes of a request.
-type Verdict string
+type Decision string
 
 // The verdicts.
 const (
-	Allowed Verdict = "ALLOWED"
-	Denied  Verdict = "DENIED"
-	Asked   Verdict = "ASKED" // it passes if an extension provider (action CUSTOM) agrees
+	Allowed   Decision = "ALLOWED"
+	Denied    Decision = "DENIED"
+	Delegated Decision = "ASKED" // it passes if an extension provider (action CUSTOM) agrees
 )
 
-func parseVerdict(s string) (Verdict, bool) {
+func decisionFromString(s string) (Decision, bool) {
 	switch strings.ToLower(s) {
 	case "allow", "allowed":
 		return Allowed, true
 	case "deny", "denied":
 		return Denied, true
 	case "ask", "asked":
-		return Asked, true
+		return Delegated, true
 	}
 	return "", false
 }

@@ -15,9 +15,9 @@ import (
 // Result is what came out of a run.
 type Result struct {
 	// Unread is the skipped input that the outcomes depend on. The caller sets it.
-	Unread   []manifest.Skip
-	Outcomes []Outcome
-	Coverage Coverage
+	SkippedInput []manifest.SkippedInput
+	Outcomes     []Outcome
+	Coverage     Coverage
 }
 
 // Outcome is what came out of one case.
@@ -26,15 +26,15 @@ type Outcome struct {
 	// Err says why it could not be decided. Then the case has failed.
 	Err error
 	// Got is the verdict, By who decided.
-	Got Verdict
-	By  string
+	Got       Decision
+	DecidedBy string
 	// Why are the reasons of a failure, the nearest first; empty when the case passed.
-	Why    []string
-	Passed bool
+	Reasons []string
+	Passed  bool
 }
 
 // Failed counts the cases that failed.
-func (r *Result) Failed() int {
+func (r *Result) FailedCount() int {
 	n := 0
 	for _, o := range r.Outcomes {
 		if !o.Passed {
@@ -46,19 +46,19 @@ func (r *Result) Failed() int {
 
 // runner is one run of Against.Run.
 type runner struct {
-	*Against
-	judge proxypath.Judge
-	cover cover
-	asks  map[*proxypath.Rules][]asked
+	*Environment
+	evaluator proxypath.Evaluator
+	coverage  coverageTracker
+	probes    map[*proxypath.ProxyRules][]coverageProbe
 }
 
-func (r *runner) run(c Case) (Outcome, error) {
+func (r *runner) runCase(c Case) (Outcome, error) {
 	o := Outcome{Case: c}
-	options := proxypath.Options{Choice: r.Choice, Pods: r.Pods}
+	options := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.DefaultPodMode}
 	if c.For != "" {
 		options.For = c.For
 	}
-	answer, err := r.judge.Ask(options, &c.Query)
+	result, err := r.evaluator.Evaluate(options, &c.Query)
 	if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
 		return o, err // a mistake in the policies
 	}
@@ -66,67 +66,67 @@ func (r *runner) run(c Case) (Outcome, error) {
 		o.Err = err
 		return o, nil //nolint:nilerr // an outcome of the case, not of the run
 	}
-	o.Case.For, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(answer.Object), answer.Port, answer.TCP
-	if err := r.covered(answer); err != nil {
+	o.Case.For, o.Case.Query.Port, o.Case.Query.TCP = manifest.ObjectName(result.Destination), result.Port, result.TCP
+	if err := r.recordCoverage(result); err != nil {
 		return o, err
 	}
-	decision, said := answer.Decision()
+	decision, proxyResult := result.Decision()
 	if decision == proxypath.Depends {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
-			"and its pods to the input, or use --pods ambient or --pods sidecar", answer.Why())
-		if answer.ByPod {
-			o.Err = fmt.Errorf("the decision differs between pods: %s", answer.Why())
+			"and its pods to the input, or use --pods ambient or --pods sidecar", result.DescribeOutcomes())
+		if result.VariesByPod {
+			o.Err = fmt.Errorf("the decision differs between pods: %s", result.DescribeOutcomes())
 		}
 		return o, nil
 	}
-	o.Got = map[proxypath.Decision]Verdict{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Ask: Asked}[decision]
-	if said == nil {
-		o.By, o.Passed = "none: no policy applies", o.Got == c.Expect.Verdict && (c.Expect.By == "" || c.Expect.By == "none")
+	o.Got = map[proxypath.Decision]Decision{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Delegate: Delegated}[decision]
+	if proxyResult == nil {
+		o.DecidedBy, o.Passed = "none: no policy applies", o.Got == c.Expect.Decision && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
 		return o, nil
 	}
-	if said.Refused != "" {
-		o.By = "none: " + said.Refused
-		o.Passed = c.Expect.Verdict == Denied && (c.Expect.By == "" || c.Expect.By == "none")
+	if proxyResult.RejectReason != "" {
+		o.DecidedBy = "none: " + proxyResult.RejectReason
+		o.Passed = c.Expect.Decision == Denied && (c.Expect.DecidedBy == "" || c.Expect.DecidedBy == "none")
 		return o, nil
 	}
-	decided := said.Verdict.Decision
-	if o.Got == Asked {
-		decided = *said.Verdict.Custom
+	decided := proxyResult.Verdict.Decision
+	if o.Got == Delegated {
+		decided = *proxyResult.Verdict.Custom
 	}
-	o.By = by(decided, said.Verdict)
-	if said.Enforcer != istio.ByWaypoint {
-		o.By += ", at " + said.String()
+	o.DecidedBy = describeDecider(decided, proxyResult.Verdict)
+	if proxyResult.Enforcer != istio.ByWaypoint {
+		o.DecidedBy += ", at " + proxyResult.String()
 	}
-	o.Passed = o.Got == c.Expect.Verdict && matchesBy(c.Expect.By, decided)
+	o.Passed = o.Got == c.Expect.Decision && matchesExpectedPolicy(c.Expect.DecidedBy, decided)
 	if !o.Passed {
-		o.Why = r.reasons(said.Rules.Chain.Explain(said.Request), c.Expect)
+		o.Reasons = r.explainFailure(proxyResult.Rules.Chain.Explain(proxyResult.Request), c.Expect)
 	}
 	return o, nil
 }
 
 // covered marks what the request hits, at each proxy that it reaches.
-func (r *runner) covered(a *proxypath.Answer) error {
-	for _, said := range a.Said {
-		for i := range said {
-			s := &said[i]
-			asks, known := r.asks[s.Rules]
+func (r *runner) recordCoverage(a *proxypath.Result) error {
+	for _, proxyResult := range a.ProxyResults {
+		for i := range proxyResult {
+			s := &proxyResult[i]
+			probes, known := r.probes[s.Rules]
 			if !known {
 				var err error
-				if asks, err = r.cover.asksOf(r.Set.PlacesFor(&s.Target.Target), s.Target.Target); err != nil {
+				if probes, err = r.coverage.probesFor(r.Set.PolicyIndexesFor(&s.Target.Target), s.Target.Target); err != nil {
 					return err
 				}
-				r.asks[s.Rules] = asks
+				r.probes[s.Rules] = probes
 			}
 			if i == 0 { // those behind see the waypoint as the client, so that most of their rules cannot be hit
-				for _, a := range asks {
-					*a.applied = true
+				for _, a := range probes {
+					*a.policyApplied = true
 				}
 			}
-			if s.Refused != "" {
+			if s.RejectReason != "" {
 				break
 			}
-			for _, a := range asks {
-				a.ask(s.Request, &s.Verdict)
+			for _, a := range probes {
+				a.record(s.Request, &s.Verdict)
 			}
 			if !s.Verdict.Allowed {
 				break
@@ -137,7 +137,7 @@ func (r *runner) covered(a *proxypath.Answer) error {
 }
 
 // by says who decided, in the form that Case.by has where a policy did.
-func by(d authz.Decision, v authz.Verdict) string {
+func describeDecider(d authz.Decision, v authz.Verdict) string {
 	switch {
 	case !d.Source.IsZero():
 		return fmt.Sprintf("%s/%s[%d]", d.Source.Namespace, d.Source.Name, d.Source.Rule)
@@ -151,8 +151,8 @@ func by(d authz.Decision, v authz.Verdict) string {
 	return "none: no DENY policy matches, and there is no ALLOW policy"
 }
 
-func matchesBy(want string, d authz.Decision) bool {
-	policy, rule, _ := splitBy(want)
+func matchesExpectedPolicy(want string, d authz.Decision) bool {
+	policy, rule, _ := parseExpectedPolicy(want)
 	switch want {
 	case "":
 		return true
@@ -163,34 +163,34 @@ func matchesBy(want string, d authz.Decision) bool {
 }
 
 // reasons explain a failure: why what decided matched, or why what was expected to match did not.
-func (r *runner) reasons(x authz.ChainExplanation, want Expectation) []string {
+func (r *runner) explainFailure(x authz.ChainExplanation, want Expectation) []string {
 	var out []string
-	policy, rule, _ := splitBy(want.By)
+	policy, rule, _ := parseExpectedPolicy(want.DecidedBy)
 	for _, s := range x.Stages {
 		for _, e := range []*authz.Explanation{s.Enforced, s.Shadow} {
 			if e == nil || e == s.Shadow && s.Provider == "" {
 				continue
 			}
 			for i, p := range e.Policies {
-				expected := want.By != "" && p.Source.Namespace+"/"+p.Source.Name == policy && (rule < 0 || rule == p.Source.Rule)
+				expected := want.DecidedBy != "" && p.Source.Namespace+"/"+p.Source.Name == policy && (rule < 0 || rule == p.Source.Rule)
 				// Without a name, the nearest ALLOW rule is what was most likely meant to match.
-				nearest := want.By == "" && want.Verdict == Allowed && e.Decision.Action == authz.Allow && i == e.Nearest
-				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy && want.Verdict != Allowed == (p.Action == authz.Allow)
+				nearest := want.DecidedBy == "" && want.Decision == Allowed && e.Decision.Action == authz.Allow && i == e.Nearest
+				decided := p.Matched && s.Reached && p.Policy == e.Decision.Policy && want.Decision != Allowed == (p.Action == authz.Allow)
 				if p.Matched && (decided || s.Reached && p.Action == authz.Deny) {
-					out = append(out, fmt.Sprintf("%s matches: %s", ruleName(p), r.evidence(p.Reasons)))
+					out = append(out, fmt.Sprintf("%s matches: %s", ruleName(p), r.describeMatch(p.Reasons)))
 				} else if !p.Matched && (expected || nearest) {
-					out = append(out, fmt.Sprintf("%s does not match: %s", ruleName(p), r.wanted(p.Reasons)))
+					out = append(out, fmt.Sprintf("%s does not match: %s", ruleName(p), r.describeMismatch(p.Reasons)))
 				}
 			}
 		}
 	}
-	if len(out) == 0 && want.By != "" && want.By != "none" && !slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return has(s, policy) }) {
-		out = append(out, want.By+" does not apply to this target")
+	if len(out) == 0 && want.DecidedBy != "" && want.DecidedBy != "none" && !slices.ContainsFunc(x.Stages, func(s authz.StageExplanation) bool { return stageHasPolicy(s, policy) }) {
+		out = append(out, want.DecidedBy+" does not apply to this target")
 	}
 	return out
 }
 
-func has(s authz.StageExplanation, policy string) bool {
+func stageHasPolicy(s authz.StageExplanation, policy string) bool {
 	for _, e := range []*authz.Explanation{s.Enforced, s.Shadow} {
 		if e != nil && slices.ContainsFunc(e.Policies, func(p authz.PolicyExplanation) bool { return p.Source.Namespace+"/"+p.Source.Name == policy }) {
 			return true
@@ -206,28 +206,28 @@ func ruleName(p authz.PolicyExplanation) string {
 	return fmt.Sprintf("%s/%s[%d]", p.Source.Namespace, p.Source.Name, p.Source.Rule)
 }
 
-func (r *runner) evidence(reasons []authz.Reason) string {
+func (r *runner) describeMatch(reasons []authz.Reason) string {
 	if len(reasons) == 0 {
 		return "the rule matches every request"
 	}
 	var parts []string
 	for _, x := range reasons {
-		x = policyWords(x)
+		x = reasonInPolicyTerms(x)
 		parts = append(parts, x.Attribute+" "+x.Got)
 	}
 	return strings.Join(parts, ", ")
 }
 
-func (r *runner) wanted(reasons []authz.Reason) string {
+func (r *runner) describeMismatch(reasons []authz.Reason) string {
 	var parts []string
 	for _, x := range reasons {
 		if x.AnyOf == nil {
-			parts = append(parts, policyWords(x).String())
+			parts = append(parts, reasonInPolicyTerms(x).String())
 			continue
 		}
 		var any []string
 		for _, alternative := range x.AnyOf {
-			any = append(any, r.wanted(alternative))
+			any = append(any, r.describeMismatch(alternative))
 		}
 		parts = append(parts, "one of ("+strings.Join(any, ") or (")+")")
 	}

@@ -11,38 +11,38 @@ import (
 )
 
 // client is how the caller comes in.
-type client struct {
+type clientProfile struct {
 	// around says why its requests do not go through waypoints; "" if they do.
-	around string
+	bypassReason string
 	// outside says that its pods are not in the mesh, so that its connections have no identity.
-	outside bool
+	outsideMesh bool
 	// sidecar and gateway say that its own proxy, or that it is, an Envoy which routes: what is rewritten there the next proxy sees as rewritten.
-	sidecar, gateway bool
+	hasSidecar, isGateway bool
 	// name is namespace/name of the Gateway that it is; "" for a classic gateway, of which it is not known which routes it has.
-	name string
+	gatewayName string
 	// excludedPorts lists the destination ports that bypass its sidecar.
 	excludedPorts string
 }
 
 // kind tells apart clients whose requests go different ways; "" is that of clients of which nothing is known.
-func (c client) kind() string {
-	if c == (client{}) {
+func (c clientProfile) pathKey() string {
+	if c == (clientProfile{}) {
 		return ""
 	}
-	return fmt.Sprint(c.around != "", c.outside, c.sidecar, c.gateway, c.name, " ", c.excludedPorts)
+	return fmt.Sprint(c.bypassReason != "", c.outsideMesh, c.hasSidecar, c.isGateway, c.gatewayName, " ", c.excludedPorts)
 }
 
 // clientOf knows a client by the pods and gateways of the input that have its identity, and the classic gateways also by their names.
-func clientOf(set *manifest.Set, called istio.Object, identity string) client {
+func classifyClient(set *manifest.Set, called istio.Object, identity string) clientProfile {
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" {
-		return client{}
+		return clientProfile{}
 	}
 	namespace, account := parts[2], parts[4]
-	ofGateway := func(name string) client {
-		c := client{gateway: true}
+	ofGateway := func(name string) clientProfile {
+		c := clientProfile{isGateway: true}
 		if !set.IngressUsesWaypoint(called) {
-			c.around = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
+			c.bypassReason = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
 				"with istio.io/ingress-use-waypoint: true", identity, name)
 		}
 		return c
@@ -52,7 +52,7 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 		own := cmp.Or(g.ServiceAccount, g.Name+"-"+g.Class)
 		if g.Namespace == namespace && own == account && !g.IsWaypoint() {
 			c := ofGateway("Gateway " + g.Namespace + "/" + g.Name)
-			c.name = g.Namespace + "/" + g.Name
+			c.gatewayName = g.Namespace + "/" + g.Name
 			return c
 		}
 	}
@@ -71,26 +71,26 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 		return ofGateway("an ingress gateway (assumed from its name)")
 	}
 	if len(modes) != 1 {
-		return client{}
+		return clientProfile{}
 	}
 	switch modes[0] {
 	case istio.HasSidecar:
-		return client{sidecar: true, excludedPorts: excluded, around: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
+		return clientProfile{hasSidecar: true, excludedPorts: excluded, bypassReason: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
 	case istio.NotInMesh:
-		return client{outside: true, around: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
+		return clientProfile{outsideMesh: true, bypassReason: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 			"have no identity and bypass waypoints", identity)}
 	}
-	return client{}
+	return clientProfile{}
 }
 
 // Clients are identities of the input whose requests may go other ways than those of a client of which nothing is known: one with a sidecar, those of gateways, and one
 // outside of the mesh.
-func Clients(set *manifest.Set) []string {
+func ClientsWithOtherPaths(set *manifest.Set) []string {
 	var out []string
 	known := map[string]bool{}
 	add := func(key, namespace, account string) {
 		id := set.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + account
-		if !known[key] && clientOf(set, istio.Object{}, id) != (client{}) {
+		if !known[key] && classifyClient(set, istio.Object{}, id) != (clientProfile{}) {
 			known[key] = true
 			out = append(out, id)
 		}

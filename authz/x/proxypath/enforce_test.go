@@ -12,42 +12,42 @@ import (
 
 // Package istio says of a policy who enforces it, and this package of a request which proxies it meets. They speak of one mesh: a proxy that decides about what is
 // sent to a workload or a Service is among those that enforce the policies it decides by, and no policy has an enforcer that asks nobody.
-func TestEnforcersAreOnTheWay(t *testing.T) {
-	said := map[istio.Enforcer]int{}
+func TestPathsAgreeWithIstioEnforcers(t *testing.T) {
+	counts := map[istio.Enforcer]int{}
 	for seed := range uint64(1200) {
-		text, _ := meshgen.Small(seed)
+		text, _ := meshgen.RandomMesh(seed)
 		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		mesh := set.Mesh
 		mesh.Policies = set.IstioPolicies()
-		whoEnforces := mesh.Enforcements()
+		enforcementOf := mesh.Enforcements()
 		for i := range set.Policies {
 			p := &set.Policies[i].Policy
 			if dry, _ := strconv.ParseBool(p.Annotations[istio.DryRun]); dry || p.Spec.GetAction().String() == "AUDIT" {
 				continue // a ztunnel does not get them
 			}
-			by := whoEnforces(p).By
+			by := enforcementOf(p).By
 			for k := range set.Mesh.Workloads {
 				w := &set.Mesh.Workloads[k]
 				if w.Mode == istio.ModeUnknown || w.Gateway {
 					continue
 				}
-				plan, err := Find(set, Options{Choice: manifest.Choice{For: "Workload/" + w.Namespace + "/" + w.Name}, Exact: true})
+				plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: "Workload/" + w.Namespace + "/" + w.Name}, SkipNameCheck: true})
 				if err != nil {
 					t.Fatal(err)
 				}
 				own := istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}
-				decides := slices.ContainsFunc(plan.Ways, func(way Way) bool {
-					return slices.ContainsFunc(way.Proxies, func(x Proxy) bool { return x.At == own && x.Target.Names(p.Namespace, p.Spec) })
+				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
+					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool { return x.Object == own && x.Target.IsTargetedBy(p.Namespace, p.Spec) })
 				})
 				enforces := slices.ContainsFunc(by, func(e istio.EnforcedBy) bool { return e.Name == own })
 				if decides != enforces {
 					t.Fatalf("seed %d: policy %s/%s at %v: on the way %v, enforced there %v\n%s", seed, p.Namespace, p.Name, own, decides, enforces, text)
 				}
 				if decides {
-					said[istio.ByZtunnel]++
+					counts[istio.ByZtunnel]++
 				}
 			}
 			for k := range set.Mesh.Services {
@@ -55,12 +55,14 @@ func TestEnforcersAreOnTheWay(t *testing.T) {
 				if s.WaypointUnknown {
 					continue
 				}
-				plan, err := Find(set, Options{Choice: manifest.Choice{For: manifest.ObjectName(s.Object)}, Exact: true})
+				plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(s.Object)}, SkipNameCheck: true})
 				if err != nil {
 					t.Fatal(err)
 				}
-				decides := slices.ContainsFunc(plan.Ways, func(way Way) bool {
-					return slices.ContainsFunc(way.Proxies, func(x Proxy) bool { return x.Enforcer == istio.ByWaypoint && x.Target.Names(p.Namespace, p.Spec) })
+				decides := slices.ContainsFunc(plan.Paths, func(path Path) bool {
+					return slices.ContainsFunc(path.Proxies, func(x Proxy) bool {
+						return x.Enforcer == istio.ByWaypoint && x.Target.IsTargetedBy(p.Namespace, p.Spec)
+					})
 				})
 				led := false // through a waypoint, and so under what is for all of it
 				if s.Waypoint != nil {
@@ -77,12 +79,12 @@ func TestEnforcersAreOnTheWay(t *testing.T) {
 					t.Fatalf("seed %d: policy %s/%s for %v: on the way %v, enforced for it %v: %v\n%s", seed, p.Namespace, p.Name, s.Object, decides, enforces, by, text)
 				}
 				if decides {
-					said[istio.ByWaypoint]++
+					counts[istio.ByWaypoint]++
 				}
 			}
 		}
 	}
-	if said[istio.ByZtunnel] < 50 || said[istio.ByWaypoint] < 50 {
-		t.Errorf("%v: the test says little", said)
+	if counts[istio.ByZtunnel] < 50 || counts[istio.ByWaypoint] < 50 {
+		t.Errorf("%v: the test says little", counts)
 	}
 }

@@ -12,7 +12,7 @@ import (
 // transport describes how a connection arrives at the proxy of a pod.
 type transport struct {
 	// when is the condition for this transport, or "" if it is the only one.
-	when string
+	condition string
 	// bypass is true if the sidecar does not intercept the port.
 	bypass bool
 	// plaintext is true if the connection has no client identity.
@@ -22,75 +22,75 @@ type transport struct {
 }
 
 const (
-	whenBypassed = "the port bypasses the sidecar"
-	whenMode     = "the mTLS mode is "
+	conditionPortBypassed = "the port bypasses the sidecar"
+	conditionMTLSMode     = "the mTLS mode is "
 )
 
 // IsAboutPort reports whether the condition of a [Way] concerns the mutual TLS
 // mode or the interception of a port.
-func IsAboutPort(when string) bool {
-	return strings.Contains(when, whenBypassed) || strings.Contains(when, whenMode)
+func IsPortCondition(when string) bool {
+	return strings.Contains(when, conditionPortBypassed) || strings.Contains(when, conditionMTLSMode)
 }
 
 // transports returns the possible transports of a connection to a pod's proxy.
 // They depend on PeerAuthentications and on the ports that sidecars intercept.
-func (f *finder) transports(p *Proxy) []transport {
+func (f *pathFinder) transports(p *Proxy) []transport {
 	w := p.Target.Workload
 	if w == nil || p.Enforcer == istio.ByGateway {
 		return []transport{{plaintext: p.NoIdentity}}
 	}
 	sidecar := p.Enforcer == istio.BySidecar
 	var all []transport
-	if annotation := f.set.BypassesSidecar(w, p.Port); sidecar && annotation != "" && p.Waypoint == "" {
+	if annotation := f.set.SidecarBypassAnnotation(w, p.Port); sidecar && annotation != "" && p.WaypointIdentity == "" {
 		if p.Port != 0 {
-			f.noteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there", p.Port, p, annotation)
+			f.addNoteOnce("port %d bypasses %s because of the annotation %s, so no policy is enforced there", p.Port, p, annotation)
 			return []transport{{bypass: true}}
 		}
-		all = append(all, transport{when: whenBypassed + " (" + annotation + ")", bypass: true})
+		all = append(all, transport{condition: conditionPortBypassed + " (" + annotation + ")", bypass: true})
 	}
-	if p.Waypoint != "" { // A waypoint always uses mutual TLS.
+	if p.WaypointIdentity != "" { // A waypoint always uses mutual TLS.
 		return []transport{{}}
 	}
 	plaintext := f.sendsPlaintext(p)
 	for _, m := range f.set.MTLSModes(w, p.Port) {
-		t := transport{when: whenMode + m.Mode, plaintext: plaintext}
+		t := transport{condition: conditionMTLSMode + m.Mode, plaintext: plaintext}
 		switch {
 		case m.Mode == manifest.MTLSStrict:
-			f.plan.Strict = true
+			f.plan.MayRequireMTLS = true
 			if plaintext {
-				t.rejection = m.From + " requires mutual TLS, so the plaintext connection is closed"
+				t.rejection = m.Origin + " requires mutual TLS, so the plaintext connection is closed"
 			}
 		case m.Mode == manifest.MTLSDisable && sidecar: // ztunnel does not support DISABLE.
 			t.plaintext = true
-			f.noteOnce("%s disables mutual TLS, so clients have no identity at %s", m.From, p)
+			f.addNoteOnce("%s disables mutual TLS, so clients have no identity at %s", m.Origin, p)
 		}
-		if !slices.ContainsFunc(all, func(o transport) bool { o.when = t.when; return o == t }) {
+		if !slices.ContainsFunc(all, func(o transport) bool { o.condition = t.condition; return o == t }) {
 			all = append(all, t)
 		}
 	}
 	if len(all) == 1 {
-		all[0].when = ""
+		all[0].condition = ""
 	}
 	return all
 }
 
 // sendsPlaintext reports whether the client connects to a pod without mutual TLS.
-func (f *finder) sendsPlaintext(p *Proxy) bool {
-	if f.client.outside {
+func (f *pathFinder) sendsPlaintext(p *Proxy) bool {
+	if f.client.outsideMesh {
 		return true
 	}
 	if manifest.ListsPort(f.client.excludedPorts, f.plan.Port) {
-		f.noteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
+		f.addNoteOnce("port %d bypasses the client's sidecar (traffic.sidecar.istio.io/excludeOutboundPorts), so the "+
 			"connection has no identity", f.plan.Port)
 		return true
 	}
-	if f.plan.Object.Kind != "Workload" || f.For == "" || p.Enforcer != istio.BySidecar {
+	if f.plan.Destination.Kind != "Workload" || f.For == "" || p.Enforcer != istio.BySidecar {
 		return false
 	}
 	// A sidecar uses mutual TLS for a pod IP only if a headless Service has it.
 	w, served := p.Target.Workload, false
 	for i := range f.set.Mesh.Services {
-		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 && contains(w.Labels, s.Selector) {
+		if s := &f.set.Mesh.Services[i]; s.Namespace == w.Namespace && len(s.Selector) > 0 && matchesSelector(w.Labels, s.Selector) {
 			if s.Headless {
 				return false
 			}
@@ -98,19 +98,19 @@ func (f *finder) sendsPlaintext(p *Proxy) bool {
 		}
 	}
 	// Without a Service in the input, the workload usually stands in for one.
-	if served && f.client.sidecar {
-		f.noteOnce("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
+	if served && f.client.hasSidecar {
+		f.addNoteOnce("the client's sidecar sends plaintext to a pod IP, so the connection has no identity; use --for " +
 			"with the Service to evaluate calls to the Service")
 		return true
 	}
-	if !f.Exact && len(f.set.PoliciesFor(&p.Target.Target)) > 0 {
-		f.noteOnce("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
+	if !f.SkipNameCheck && len(f.set.PoliciesFor(&p.Target.Target)) > 0 {
+		f.addNoteOnce("the decision assumes mutual TLS; a sidecar that calls a pod IP instead of a Service sends " +
 			"plaintext, which has no identity")
 	}
 	return false
 }
 
-func (f *finder) noteOnce(format string, args ...any) {
+func (f *pathFinder) addNoteOnce(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(f.plan.Notes, text) {
 		f.plan.Notes = append(f.plan.Notes, text)
 	}

@@ -28,7 +28,7 @@ func (q *Query) Args() []string {
 			add("header", h.Name+": "+h.Value)
 		}
 		if q.Claims != nil {
-			add("jwt", compact(q.Claims))
+			add("jwt", compactJSON(q.Claims))
 		}
 	}
 	if q.Port != 0 {
@@ -45,19 +45,19 @@ func (q *Query) Args() []string {
 	}
 	add("sni", q.ServerName)
 	for _, filter := range slices.Sorted(maps.Keys(q.Metadata)) {
-		add("metadata", filter+"="+compact(q.Metadata[filter]))
+		add("metadata", filter+"="+compactJSON(q.Metadata[filter]))
 	}
 	return out
 }
 
 // Flags are Args as one line for a shell.
-func (q *Query) Flags() string {
+func (q *Query) ShellArgs() string {
 	var b strings.Builder
 	for i, arg := range q.Args() {
 		if i > 0 {
 			b.WriteByte(' ')
 		}
-		b.WriteString(Quote(arg))
+		b.WriteString(ShellQuote(arg))
 	}
 	return b.String()
 }
@@ -79,7 +79,7 @@ func (q *Query) String() string {
 	if q.Source == "" {
 		words = append(words, "from a client without an identity")
 	} else {
-		words = append(words, "from", strings.TrimPrefix(q.Source, spiffe))
+		words = append(words, "from", strings.TrimPrefix(q.Source, spiffePrefix))
 	}
 	if q.SourceIP.IsValid() {
 		words = append(words, "at", q.SourceIP.String())
@@ -91,18 +91,18 @@ func (q *Query) String() string {
 		words = append(words, "with", h.Name+": "+h.Value)
 	}
 	if q.Claims != nil && !q.TCP {
-		words = append(words, "with JWT claims", compact(q.Claims))
+		words = append(words, "with JWT claims", compactJSON(q.Claims))
 	}
 	if q.ServerName != "" {
 		words = append(words, "with SNI", q.ServerName)
 	}
 	for _, filter := range slices.Sorted(maps.Keys(q.Metadata)) {
-		words = append(words, "with", filter, compact(q.Metadata[filter]))
+		words = append(words, "with", filter, compactJSON(q.Metadata[filter]))
 	}
 	return strings.Join(words, " ")
 }
 
-func compact(v any) string {
+func compactJSON(v any) string {
 	b, err := json.Marshal(v)
 	if err != nil {
 		return err.Error()
@@ -118,7 +118,7 @@ func orDash(s string) string {
 }
 
 // Quote writes a word so that a POSIX shell reads it back.
-func Quote(s string) string {
+func ShellQuote(s string) string {
 	plain := s != ""
 	for _, c := range s {
 		letter := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'

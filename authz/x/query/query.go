@@ -49,21 +49,21 @@ type Query struct {
 // Header is a header line.
 type Header struct{ Name, Value string }
 
-const spiffe = "spiffe://"
+const spiffePrefix = "spiffe://"
 
 // someDestination stands for the address of the destination where only the port is known, so that clauses about the
 // port hold or not. It is TEST-NET-1 (RFC 5737), which no policy ought to name.
-var someDestination = netip.MustParseAddr("192.0.2.1")
+var placeholderDestination = netip.MustParseAddr("192.0.2.1")
 
 // ErrPath says that a proxy refuses the path with 400 before it asks any policy.
-var ErrPath = errors.New("the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
+var ErrInvalidPath = errors.New("the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
 
 // Identity returns Source with spiffe:// before it, "" when there is none.
 func (q *Query) Identity() string {
-	if q.Source == "" || strings.HasPrefix(q.Source, spiffe) {
+	if q.Source == "" || strings.HasPrefix(q.Source, spiffePrefix) {
 		return q.Source
 	}
-	return spiffe + q.Source
+	return spiffePrefix + q.Source
 }
 
 // Request is the query as a waypoint would see it, with its path normalised as the mesh says. It shares the query's memory.
@@ -79,12 +79,12 @@ func (q *Query) Request(paths pathnorm.Options) (*authz.Request, error) {
 	if q.DestinationIP.IsValid() {
 		r.Destination = netip.AddrPortFrom(q.DestinationIP, q.Port)
 	} else if q.Port != 0 {
-		r.Destination = netip.AddrPortFrom(someDestination, q.Port)
+		r.Destination = netip.AddrPortFrom(placeholderDestination, q.Port)
 	}
 	if id := q.Identity(); id != "" {
-		r.FilterState = peer(id)
+		r.FilterState = peerFilterState(id)
 	}
-	m, err := q.metadata()
+	m, err := q.buildMetadata()
 	if err != nil {
 		return nil, err
 	}
@@ -96,24 +96,24 @@ func (q *Query) Request(paths pathnorm.Options) (*authz.Request, error) {
 	}
 	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(q.Path), paths)
 	if !ok {
-		return nil, fmt.Errorf("%q: %w", q.Path, ErrPath)
+		return nil, fmt.Errorf("%q: %w", q.Path, ErrInvalidPath)
 	}
 	r.Method, r.Scheme, r.Authority, r.Path, r.PathNormalized = q.Method, q.Scheme, q.Host, path, true
 	if len(q.Headers) > 0 {
-		r.Headers = headers(q.Headers)
+		r.Headers = headerList(q.Headers)
 	}
 	return r, nil
 }
 
-func (q *Query) metadata() (metadata, error) {
-	var m metadata
+func (q *Query) buildMetadata() (dynamicMetadata, error) {
+	var m dynamicMetadata
 	set := func(filter string, values map[string]any) error {
 		s, err := structpb.NewStruct(values)
 		if err != nil {
 			return fmt.Errorf("%s: %w", filter, err)
 		}
 		if m == nil {
-			m = metadata{}
+			m = dynamicMetadata{}
 		}
 		m[filter] = s
 		return nil
@@ -131,14 +131,16 @@ func (q *Query) metadata() (metadata, error) {
 	return m, nil
 }
 
-type peer string
+type peerFilterState string
 
-func (p peer) FilterState(key string) (string, bool) { return string(p), key == authz.PeerPrincipal }
+func (p peerFilterState) FilterState(key string) (string, bool) {
+	return string(p), key == authz.PeerPrincipal
+}
 
-type headers []Header
+type headerList []Header
 
 // Header implements authz.Headers.
-func (h headers) Header(name string, i int) (string, bool) {
+func (h headerList) Header(name string, i int) (string, bool) {
 	for _, line := range h {
 		if strings.EqualFold(line.Name, name) {
 			if i == 0 {
@@ -150,10 +152,10 @@ func (h headers) Header(name string, i int) (string, bool) {
 	return "", false
 }
 
-type metadata map[string]*structpb.Struct
+type dynamicMetadata map[string]*structpb.Struct
 
 // Metadata implements authz.Metadata.
-func (m metadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
+func (m dynamicMetadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
 	if source != authz.DynamicMetadata {
 		return nil
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-var full = query.Query{
+var queryWithAllFields = query.Query{
 	Source: "cluster.local/ns/shop/sa/web", Method: "GET", Host: "cart:80", Path: "/a/../cart?x=it's", Scheme: "http", Port: 80,
 	Headers: []query.Header{{Name: "X-A", Value: "1"}, {Name: "x-a", Value: "2"}}, Claims: map[string]any{"iss": "me"},
 	SourceIP: netip.MustParseAddr("10.0.0.1"), ServerName: "sni", Metadata: map[string]map[string]any{"f": {"k": "v"}},
@@ -19,8 +19,8 @@ var full = query.Query{
 }
 
 // Every attribute arrives where a policy looks for it.
-func TestRequest(t *testing.T) {
-	q := full
+func TestRequestHasAllAttributes(t *testing.T) {
+	q := queryWithAllFields
 	r, err := q.Request(pathnorm.Base)
 	if err != nil {
 		t.Fatal(err)
@@ -54,16 +54,16 @@ func TestRequest(t *testing.T) {
 }
 
 // A shell reads the line back as the arguments.
-func TestFlags(t *testing.T) {
+func TestShellArgsRoundTrip(t *testing.T) {
 	sh, err := exec.LookPath("sh")
 	if err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(sh, "-c", `printf '%s\n' `+full.Flags()).Output()
+	out, err := exec.Command(sh, "-c", `printf '%s\n' `+queryWithAllFields.ShellArgs()).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := strings.Join(full.Args(), "\n") + "\n"; string(out) != want {
+	if want := strings.Join(queryWithAllFields.Args(), "\n") + "\n"; string(out) != want {
 		t.Errorf("got %q\nwant %q", out, want)
 	}
 }

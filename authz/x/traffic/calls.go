@@ -72,14 +72,14 @@ type Call struct {
 
 // Entry returns c as an access log entry.
 func (c *Call) Entry() *Entry {
-	e := &Entry{Has: Identity, Service: strings.ToLower(c.Service), Refused: c.Denied, Count: c.Count, namespace: c.Namespace}
+	e := &Entry{KnownFields: Identity, Service: strings.ToLower(c.Service), WasDenied: c.Denied, Count: c.Count, namespace: c.Namespace}
 	e.Source, e.TCP = c.Source, c.Protocol == "tcp"
-	if e.atPods = c.Reporter == ReporterDestination; e.atPods && c.Workload != "" {
+	if e.loggedAtPods = c.Reporter == ReporterDestination; e.loggedAtPods && c.Workload != "" {
 		e.workload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
 	}
-	e.blind = e.atPods && e.TCP
+	e.protocolUnknown = e.loggedAtPods && e.TCP
 	if c.Port != 0 {
-		e.Has, e.Port, e.dialled = e.Has|Port, c.Port, c.Port
+		e.KnownFields, e.Port, e.dialedPort = e.KnownFields|Port, c.Port, c.Port
 	}
 	return e
 }
@@ -113,9 +113,9 @@ func isCallsLine(v map[string]any) bool {
 
 // callsLine reads one line of the calls format and returns the number of lines that
 // it accounted for.
-func (r *Reader) callsLine(v map[string]any, each func(*Entry)) int {
+func (r *Reader) readCallsLine(v map[string]any, each func(*Entry)) int {
 	if v["format"] != CallsFormat {
-		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.number, v["format"], CallsFormat)
+		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.lineNumber, v["format"], CallsFormat)
 		return 0
 	}
 	var line struct {
@@ -134,12 +134,12 @@ func (r *Reader) callsLine(v map[string]any, each func(*Entry)) int {
 	_, hasSource := v["source"]
 	valid := line.Kind == "call" && hasSource && (line.Source == "" || isIdentity(line.Source)) &&
 		(line.Reporter == ReporterWaypoint || line.Reporter == ReporterDestination) &&
-		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCount
+		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCallCount
 	if !valid {
 		return 0
 	}
-	return r.entry(line.Entry(), each)
+	return r.emitEntry(line.Entry(), each)
 }
 
 // MaxCount is the largest [Call.Count]. It keeps sums far from overflowing.
-const MaxCount = 1<<31 - 1
+const MaxCallCount = 1<<31 - 1

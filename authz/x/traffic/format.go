@@ -19,12 +19,12 @@ const (
 	fieldProtocol
 	fieldHost
 	fieldIdentity
-	fieldSource
-	fieldRemote
-	fieldLocal
+	fieldDirectRemoteAddr
+	fieldRemoteAddr
+	fieldLocalAddr
 	fieldPort
 	fieldSNI
-	fieldAgent
+	fieldUserAgent
 	fieldCluster
 	fieldStatus
 	fieldDetails
@@ -42,25 +42,25 @@ const (
 
 // Format is a text format, ready to read lines of it.
 type Format struct {
-	literals []string // before each field, and after the last
-	fields   []logField
-	limits   []int // of each field, at which Envoy cuts it off; 0: none
-	free     int   // the field that may hold anything, quotes too: a header of the client's. -1: none
+	literals      []string // before each field, and after the last
+	fields        []logField
+	maxLengths    []int // of each field, at which Envoy cuts it off; 0: none
+	freeTextIndex int   // the field that may hold anything, quotes too: a header of the client's. -1: none
 	// pattern reads a line by the forms of its fields, which is slower. It is for when what stands between them does not tell where they end.
-	pattern *regexp.Regexp
-	loose   bool // that is so for any line
+	pattern      *regexp.Regexp
+	needsPattern bool // that is so for any line
 }
 
 // operator is one of Envoy's, or %% for a percent sign. An argument may have parentheses and percent signs in it.
-var operator = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)
+var operatorPattern = regexp.MustCompile(`%%|%([A-Z][A-Z0-9_]*)(?:\((.*?)\))?(?::(\d+))?%`)
 
 // ParseFormat reads a format string of Envoy's.
 func ParseFormat(text string) (*Format, error) {
 	text = strings.TrimSpace(strings.NewReplacer(`\n`, "\n", `\t`, "\t", `\"`, `"`).Replace(text)) // as it stands in a quoted text of YAML
-	f := &Format{free: -1}
+	f := &Format{freeTextIndex: -1}
 	var forms []string
 	at, literal := 0, ""
-	for _, m := range operator.FindAllStringSubmatchIndex(text, -1) {
+	for _, m := range operatorPattern.FindAllStringSubmatchIndex(text, -1) {
 		literal, at = literal+text[at:m[0]], m[1]
 		if m[2] < 0 {
 			literal += "%"
@@ -76,20 +76,20 @@ func ParseFormat(text string) (*Format, error) {
 		if name == "REQUEST_HEADER" || name == "REQ_WITHOUT_QUERY" { // its other names
 			name = "REQ"
 		}
-		field := meaning(name, argument)
+		field := fieldForOperator(name, argument)
 		if literal == "" && len(f.fields) > 0 {
 			if before := f.fields[len(f.fields)-1]; field != fieldPath && (field != fieldOther || before != fieldOther) { // a path begins with its slash
 				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the "+
 					"previous operator", text[m[0]:m[1]])
 			}
-			f.loose = true
+			f.needsPattern = true
 		}
-		if name == "REQ" && (argument == "user-agent" || f.free < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
-			f.free = len(f.fields)
+		if name == "REQ" && (argument == "user-agent" || f.freeTextIndex < 0 && field == fieldOther && !strings.HasPrefix(argument, ":")) {
+			f.freeTextIndex = len(f.fields)
 		}
-		form := formOf(field, name)
-		f.loose = f.loose || form == anyText && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
-		f.literals, f.fields, f.limits, forms = append(f.literals, literal), append(f.fields, field), append(f.limits, limit), append(forms, form)
+		form := fieldExpr(field, name)
+		f.needsPattern = f.needsPattern || form == anyTextExpr && !strings.HasSuffix(literal, `"`) && !strings.HasSuffix(literal, "[")
+		f.literals, f.fields, f.maxLengths, forms = append(f.literals, literal), append(f.fields, field), append(f.maxLengths, limit), append(forms, form)
 		literal = ""
 	}
 	f.literals = append(f.literals, literal+text[at:])
@@ -97,11 +97,11 @@ func ParseFormat(text string) (*Format, error) {
 		return nil, errors.New("the log format must include %REQ(:METHOD)% and %REQ(:PATH)%")
 	}
 	var err error
-	f.pattern, err = f.compile(forms)
+	f.pattern, err = f.compilePattern(forms)
 	return f, err
 }
 
-func meaning(name, argument string) logField {
+func fieldForOperator(name, argument string) logField {
 	switch name {
 	case "REQ":
 		header, other, _ := strings.Cut(argument, "?")
@@ -113,7 +113,7 @@ func meaning(name, argument string) logField {
 		case header == ":authority", header == "host":
 			return fieldHost
 		case header == "user-agent":
-			return fieldAgent
+			return fieldUserAgent
 		}
 	case "CEL":
 		return map[string]logField{
@@ -133,11 +133,11 @@ func meaning(name, argument string) logField {
 	case "UPSTREAM_CLUSTER", "UPSTREAM_CLUSTER_RAW", "ROUTE_NAME", "FILTER_CHAIN_NAME":
 		return fieldCluster
 	case "DOWNSTREAM_LOCAL_ADDRESS", "DOWNSTREAM_DIRECT_LOCAL_ADDRESS":
-		return fieldLocal
+		return fieldLocalAddr
 	case "DOWNSTREAM_REMOTE_ADDRESS", "DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT":
-		return fieldRemote
+		return fieldRemoteAddr
 	case "DOWNSTREAM_DIRECT_REMOTE_ADDRESS", "DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT":
-		return fieldSource
+		return fieldDirectRemoteAddr
 	case "REQUESTED_SERVER_NAME":
 		return fieldSNI
 	case "DOWNSTREAM_PEER_URI_SAN":
@@ -151,36 +151,36 @@ func meaning(name, argument string) logField {
 }
 
 // read takes a line apart, before which may stand what a runtime or kubectl writes.
-func (f *Format) read(line string, e *Entry) bool {
+func (f *Format) parseLine(line string, e *Entry) bool {
 	at := strings.Index(line, f.literals[0])
 	if at < 0 {
 		return false
 	}
-	if (!f.loose || f.pattern == nil) && f.split(line[at:], e) {
+	if (!f.needsPattern || f.pattern == nil) && f.parseBySeparators(line[at:], e) {
 		return true
 	}
 	*e = Entry{}
-	return f.pattern != nil && f.match(line, e)
+	return f.pattern != nil && f.parseByPattern(line, e)
 }
 
 // take gives an entry the value of a field. One that Envoy may have cut off is another path, or another client.
-func (f *Format) take(e *Entry, i int, value string) {
+func (f *Format) setField(e *Entry, i int, value string) {
 	field := f.fields[i]
-	if f.limits[i] > 0 && len(value) >= f.limits[i] && (field == fieldPath && !strings.Contains(value, "?") || field == fieldHost || field == fieldIdentity) {
-		e.wrong = true
+	if f.maxLengths[i] > 0 && len(value) >= f.maxLengths[i] && (field == fieldPath && !strings.Contains(value, "?") || field == fieldHost || field == fieldIdentity) {
+		e.malformed = true
 	}
-	e.field(field, value)
+	e.setField(field, value)
 }
 
 // split takes a line apart: from the front up to the field that may hold anything, and from the end back to it. So a client's header with quotes in it
 // cannot pass for the fields after it.
-func (f *Format) split(line string, e *Entry) bool {
+func (f *Format) parseBySeparators(line string, e *Entry) bool {
 	rest, ok := strings.CutPrefix(line, f.literals[0])
 	if !ok {
 		return false
 	}
 	last := len(f.fields) - 1
-	free := f.free
+	free := f.freeTextIndex
 	if free < 0 {
 		free = last
 	}
@@ -189,7 +189,7 @@ func (f *Format) split(line string, e *Entry) bool {
 		if !ok {
 			return false
 		}
-		f.take(e, i, value)
+		f.setField(e, i, value)
 		rest = after
 	}
 	if rest, ok = strings.CutSuffix(rest, f.literals[last+1]); !ok {
@@ -200,9 +200,9 @@ func (f *Format) split(line string, e *Entry) bool {
 		if at < 0 {
 			return false
 		}
-		f.take(e, i, rest[at+len(f.literals[i]):])
+		f.setField(e, i, rest[at+len(f.literals[i]):])
 		rest = rest[:at]
 	}
-	f.take(e, free, rest)
-	return e.done()
+	f.setField(e, free, rest)
+	return e.finalize()
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // service returns the Service or ServiceEntry from the input, or nil.
-func (s *Suggestion) service(o istio.Object) *istio.Service {
+func (s *PolicyGenerator) service(o istio.Object) *istio.Service {
 	if s.Mesh == nil {
 		return nil
 	}
@@ -18,25 +18,25 @@ func (s *Suggestion) service(o istio.Object) *istio.Service {
 
 // place returns where a rule for e has to be enforced, and the port that the
 // enforcing proxy sees. The port is zero if it is unknown.
-func (s *Suggestion) place(e *Entry, o istio.Object) (destination, uint16) {
+func (s *PolicyGenerator) enforcementPoint(e *Entry, o istio.Object) (destination, uint16) {
 	svc := s.service(o)
 	// Sidecars and gateways bypass waypoints.
-	to := destination{o, e.atPods || e.outbound || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown}
+	to := destination{o, e.loggedAtPods || e.loggedAtClient || svc != nil && svc.Waypoint == nil && !svc.WaypointUnknown}
 	if svc != nil && len(svc.Selector) == 0 {
-		to.pods = false // There are no pods to select.
+		to.atPods = false // There are no pods to select.
 	}
 	switch {
-	case !to.pods:
+	case !to.atPods:
 		return to, e.Port
-	case e.atPods && e.dialled != 0:
-		return to, e.dialled
+	case e.loggedAtPods && e.dialedPort != 0:
+		return to, e.dialedPort
 	case svc == nil && e.TCP:
 		return to, e.Port // Assume that the pods listen on the Service's port.
 	case svc == nil || e.Port == 0:
 		return to, 0
 	}
 	port := s.Mesh.PodPort(o, e.Port, &istio.Workload{})
-	for i, w := range s.Mesh.Selected(o.Namespace, svc.Selector) {
+	for i, w := range s.Mesh.WorkloadsWithLabels(o.Namespace, svc.Selector) {
 		named := s.Mesh.PodPort(o, e.Port, w)
 		if i > 0 && named != port {
 			return to, 0
@@ -46,12 +46,12 @@ func (s *Suggestion) place(e *Entry, o istio.Object) (destination, uint16) {
 	return to, port
 }
 
-func (s *Suggestion) usesZtunnel(to destination) bool {
-	return to.pods && s.service(to.Object) != nil && s.Mesh.ModeIn(to.Namespace) == istio.Ambient
+func (s *PolicyGenerator) usesZtunnel(to destination) bool {
+	return to.atPods && s.service(to.Object) != nil && s.Mesh.NamespaceMode(to.Namespace) == istio.Ambient
 }
 
 // hasSeveralPorts reports whether HTTP rules for to need a port to be exact.
-func (s *Suggestion) hasSeveralPorts(to destination) bool {
+func (s *PolicyGenerator) hasSeveralPorts(to destination) bool {
 	if svc := s.service(to.Object); svc != nil && len(svc.Ports) > 1 {
 		return true
 	}
@@ -66,7 +66,7 @@ func (s *Suggestion) hasSeveralPorts(to destination) bool {
 }
 
 // portNames formats sorted ports for a rule. It returns nil if one is unknown.
-func portNames(ports []uint16) (names []string) {
+func formatPorts(ports []uint16) (names []string) {
 	if slices.Contains(ports, 0) {
 		return nil
 	}
@@ -77,27 +77,27 @@ func portNames(ports []uint16) (names []string) {
 }
 
 // policiesFor returns the policies for a Service's waypoint and for its pods.
-func (s *Suggestion) policiesFor(o istio.Object, all map[destination]map[seen]int) (out []Policy) {
+func (s *PolicyGenerator) policiesFor(o istio.Object, all map[destination]map[requestKey]int) (out []Policy) {
 	svc, name := s.service(o), o.Name
 	if o.Kind == "ServiceEntry" {
 		name += "-serviceentry" // A Service may have the same name.
 	}
 	atWaypoint, atPods := destination{o, false}, destination{o, true}
 	if all[atWaypoint] != nil {
-		p := s.policy(atWaypoint, all[atWaypoint])
+		p := s.buildPolicy(atWaypoint, all[atWaypoint])
 		p.Name = name + "-as-seen"
-		p.PodsOpen = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
+		p.PodsUnprotected = all[atPods] == nil && (svc == nil || svc.WaypointUnknown && len(svc.Selector) > 0)
 		out, name = append(out, p), name+"-pods"
 	}
 	var waypoint string
 	if svc != nil && svc.Waypoint != nil && len(svc.Selector) > 0 {
 		waypoint = s.Mesh.WaypointPrincipal(*svc.Waypoint)
-		maps.DeleteFunc(all[atPods], func(k seen, _ int) bool { return k.client == waypoint })
+		maps.DeleteFunc(all[atPods], func(k requestKey, _ int) bool { return k.client == waypoint })
 	} else if all[atPods] == nil {
 		return out
 	}
-	p := s.policy(atPods, all[atPods])
-	p.Name, p.Ztunnel, p.Waypoint = name+"-as-seen", s.usesZtunnel(atPods), waypoint
+	p := s.buildPolicy(atPods, all[atPods])
+	p.Name, p.EnforcedByZtunnel, p.WaypointIdentity = name+"-as-seen", s.usesZtunnel(atPods), waypoint
 	if svc != nil {
 		p.Selector = svc.Selector
 	}

@@ -20,7 +20,7 @@ type Report struct {
 	// AllowedBy counts the allowed requests by rule; "" is for those that no policy is for, or that only no DENY matches.
 	AllowedBy map[string]int `json:"allowedBy"`
 	// More counts the requests of groups that are not kept: those that came when there were 1,000.
-	More int `json:"more,omitempty"`
+	UngroupedCount int `json:"more,omitempty"`
 
 	groups map[groupKey]*Group
 }
@@ -30,19 +30,19 @@ type Group struct {
 	groupKey
 	Count int `json:"count"`
 	// Failed counts those that were answered with an error when they were logged, with a status of 400 or more.
-	Failed int `json:"failed,omitempty"`
+	FailedCount int `json:"failed,omitempty"`
 	// Why is the reason of the first of them.
-	Why string `json:"why,omitempty"`
+	Reason string `json:"why,omitempty"`
 	// Example is the first of them, in the words of query.Query.
 	Example string `json:"example"`
 	// Summary is true if the requests come from metrics, which have no method or path.
-	Summary bool `json:"summary,omitempty"`
+	FromMetrics bool `json:"summary,omitempty"`
 }
 
 type groupKey struct {
 	// Before is the verdict of the other policies, if there are two sets.
-	Before  Verdict `json:"before,omitempty"`
-	Verdict Verdict `json:"verdict"`
+	Before   Decision `json:"before,omitempty"`
+	Decision Decision `json:"verdict"`
 	// Client is the identity; "nobody" for one without; "" if the log does not tell.
 	Client string `json:"client,omitempty"`
 	// Service that was called, such as Service/shop/cart; "" if the log does not tell.
@@ -51,53 +51,53 @@ type groupKey struct {
 	// Path has {*} where a number or another identifier stands.
 	Path string `json:"path,omitempty"`
 	// By is the rule that decides; "" if none matches.
-	By string `json:"by,omitempty"`
+	DecidedBy string `json:"by,omitempty"`
 }
 
 const maxGroups = 1000
 
 // Add counts an entry. Before is nil with one set of policies.
-func (r *Report) Add(e *Entry, before *Answer, a Answer) {
-	switch a.Verdict {
+func (r *Report) Add(e *Entry, before *ReplayResult, a ReplayResult) {
+	switch a.Decision {
 	case Allowed:
-		r.Allowed += e.weight()
+		r.Allowed += e.requestCount()
 		if r.AllowedBy == nil {
 			r.AllowedBy = map[string]int{}
 		}
-		by := a.By
+		by := a.DecidedBy
 		if a.Provider != "" {
 			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q allows it", a.Provider)
 		}
-		r.AllowedBy[by] += e.weight()
+		r.AllowedBy[by] += e.requestCount()
 	case Denied:
-		r.Denied += e.weight()
+		r.Denied += e.requestCount()
 	case Unknown:
-		r.Unknown += e.weight()
+		r.Unknown += e.requestCount()
 	}
-	if before == nil && a.Verdict == Allowed || before != nil && before.Verdict == a.Verdict {
+	if before == nil && a.Decision == Allowed || before != nil && before.Decision == a.Decision {
 		return
 	}
-	key := groupKey{Verdict: a.Verdict, Client: e.client(), Service: e.target(), By: a.By}
+	key := groupKey{Decision: a.Decision, Client: e.clientName(), Service: e.targetName(), DecidedBy: a.DecidedBy}
 	if before != nil {
-		key.Before = before.Verdict
+		key.Before = before.Decision
 	}
 	if !e.TCP && e.Count == 0 {
-		path, _ := normal(e.Path)
-		key.Method, key.Path = e.Method, fold(path)
+		path, _ := normalizePath(e.Path)
+		key.Method, key.Path = e.Method, wildcardIDs(path)
 	}
 	g := r.groups[key]
 	if g == nil {
 		if len(r.groups) == maxGroups {
-			r.More += e.weight()
+			r.UngroupedCount += e.requestCount()
 			return
 		}
-		g = &Group{groupKey: key, Example: e.String(), Summary: e.Count > 0}
-		if why := a.Why; why != nil {
-			g.Why = why()
-		} else if before != nil && before.Why != nil {
-			g.Why = "before: " + before.Why()
-			if before.Verdict == Unknown {
-				g.Why = "the previous decision depended on the " + before.Why()
+		g = &Group{groupKey: key, Example: e.String(), FromMetrics: e.Count > 0}
+		if explain := a.Explain; explain != nil {
+			g.Reason = explain()
+		} else if before != nil && before.Explain != nil {
+			g.Reason = "before: " + before.Explain()
+			if before.Decision == Unknown {
+				g.Reason = "the previous decision depended on the " + before.Explain()
 			}
 		}
 		if r.groups == nil {
@@ -106,22 +106,22 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 		r.groups[key] = g
 		r.Groups = append(r.Groups, g)
 	}
-	g.Count += e.weight()
+	g.Count += e.requestCount()
 	if e.Status >= 400 {
-		g.Failed++
+		g.FailedCount++
 	}
 }
 
 // Done puts the groups in order.
-func (r *Report) Done() {
+func (r *Report) SortGroups() {
 	slices.SortStableFunc(r.Groups, func(a, b *Group) int {
 		return cmp.Or(cmp.Compare(b.Count, a.Count), strings.Compare(a.Service+a.Path+a.Method+a.Client, b.Service+b.Path+b.Method+b.Client))
 	})
 }
 
-func (e *Entry) client() string {
+func (e *Entry) clientName() string {
 	switch {
-	case e.Has&Identity == 0:
+	case e.KnownFields&Identity == 0:
 		return ""
 	case e.Source == "":
 		return "nobody"
@@ -129,8 +129,8 @@ func (e *Entry) client() string {
 	return strings.TrimPrefix(e.Source, "spiffe://")
 }
 
-func (e *Entry) target() string {
-	if o, ok := e.Object(); ok {
+func (e *Entry) targetName() string {
+	if o, ok := e.ServiceObject(); ok {
 		return manifest.ObjectName(o)
 	}
 	if e.Service == "" && e.workload.Name != "" {

@@ -10,13 +10,13 @@ import (
 
 // Identify fills in a missing client identity from the Pod in set that has the
 // client's address. It reports whether it did.
-func (e *Entry) Identify(set *manifest.Set) bool {
-	if set == nil || e.Has&Identity != 0 || e.Has&SourceIP == 0 {
+func (e *Entry) ResolveIdentity(set *manifest.Set) bool {
+	if set == nil || e.KnownFields&Identity != 0 || e.KnownFields&SourceIP == 0 {
 		return false
 	}
 	principal := set.PrincipalAt(e.SourceIP)
 	if principal != "" {
-		e.Has, e.Source, e.anonymous = e.Has|Identity, principal, false
+		e.KnownFields, e.Source, e.identityNotLogged = e.KnownFields|Identity, principal, false
 	}
 	return principal != ""
 }
@@ -25,7 +25,7 @@ func (e *Entry) Identify(set *manifest.Set) bool {
 // pod's own address belongs to the first Service that selects the pod. If set is
 // nil, only the host names of Services are recognized.
 func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
-	o, isService := e.Object()
+	o, isService := e.ServiceObject()
 	if set == nil || isService && set.Service(o) != nil {
 		return o, isService
 	}
@@ -35,7 +35,7 @@ func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
 	if e.Service == "" && e.workload.Name != "" {
 		isCalled := func(w *istio.Workload) bool { return w.Name == e.workload.Name }
 		for _, s := range set.Mesh.Services {
-			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 && slices.ContainsFunc(set.Selected(s.Namespace, s.Selector), isCalled) {
+			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 && slices.ContainsFunc(set.WorkloadsWithLabels(s.Namespace, s.Selector), isCalled) {
 				return s.Object, true
 			}
 		}
@@ -58,11 +58,11 @@ func (e *Entry) Target(set *manifest.Set) (istio.Object, bool) {
 
 // IsFrom reports whether the client has the given identity.
 func (e *Entry) IsFrom(principal string) bool {
-	return e.Has&Identity != 0 && strings.TrimPrefix(e.Source, "spiffe://") == principal
+	return e.KnownFields&Identity != 0 && strings.TrimPrefix(e.Source, "spiffe://") == principal
 }
 
 // weight is the number of requests that e stands for.
-func (e *Entry) weight() int { return max(e.Count, 1) }
+func (e *Entry) requestCount() int { return max(e.Count, 1) }
 
 // IdentifiedNote warns that [Entry.Identify] was used.
-const IdentifiedNote = "clients were identified by the IP addresses of Pods in the input; a reused address can result in the wrong identity"
+const IdentityByAddressNote = "clients were identified by the IP addresses of Pods in the input; a reused address can result in the wrong identity"

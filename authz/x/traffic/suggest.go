@@ -13,22 +13,22 @@ import (
 
 // A Suggestion collects observed traffic and generates policies that allow only that
 // traffic.
-type Suggestion struct {
+type PolicyGenerator struct {
 	// For is the Service of entries that do not identify one.
-	For istio.Object
+	DefaultService istio.Object
 	// Mesh is optional. With it, each policy is written for the proxy that will
 	// enforce it.
 	Mesh *manifest.Set
 	// Least is how often a request must occur to be allowed. Zero derives a threshold
 	// from the traffic, and still allows the rare requests of identified clients.
-	Least int
+	MinRequests int
 	// LeftOut counts the skipped requests by reason.
-	LeftOut map[string]int
+	SkippedByReason map[string]int
 	// Identified is true if a client's identity was derived from its address.
-	Identified bool
+	IdentifiedByAddress bool
 
-	seen map[seen]int
-	full bool // folding makes no more room
+	requestCounts map[requestKey]int
+	atCapacity    bool // folding makes no more room
 	// ports has the ports that each client used. Zero stands for an unknown port.
 	ports map[destination]map[string][]uint16
 }
@@ -36,11 +36,11 @@ type Suggestion struct {
 // A destination is what one policy protects: a Service at its waypoint, or its pods.
 type destination struct {
 	istio.Object
-	pods bool
+	atPods bool
 }
 
 // seen is one kind of request.
-type seen struct {
+type requestKey struct {
 	service destination
 	client  string // "" if the log does not say
 	method  string // "" for a connection, or if the request is unknown
@@ -48,58 +48,58 @@ type seen struct {
 }
 
 // maxSeen bounds what is kept. When there is more, paths are folded at fewer siblings.
-const maxSeen = 200_000
+const maxRequestKeys = 200_000
 
 // Reasons for leaving out entries.
 const (
-	turnedAway   = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
-	noService    = "the log does not identify a destination Service; specify it with --for"
-	nameless     = "the client had no identity, so a rule for that client would allow all clients"
-	ofClient     = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
-	unwritable   = "the path, method or client cannot be expressed in a policy"
-	notInInput   = "the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f"
-	unidentified = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
-	tooMany      = "too many distinct paths"
+	skipRejected            = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	skipNoService           = "the log does not identify a destination Service; specify it with --for"
+	skipNoIdentity          = "the client had no identity, so a rule for that client would allow all clients"
+	skipClientSideLog       = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
+	skipNotExpressible      = "the path, method or client cannot be expressed in a policy"
+	skipUnknownDestination  = "the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f"
+	skipNoIdentityAtZtunnel = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
+	skipTooManyPaths        = "too many distinct paths"
 )
 
 // Add records an entry.
-func (s *Suggestion) Add(e *Entry) {
-	s.Identified = e.Identify(s.Mesh) || s.Identified
+func (s *PolicyGenerator) Add(e *Entry) {
+	s.IdentifiedByAddress = e.ResolveIdentity(s.Mesh) || s.IdentifiedByAddress
 	service, ok := e.Destination(s.Mesh)
 	if !ok && e.Service == "" && e.workload.Name == "" {
-		service = s.For
+		service = s.DefaultService
 	}
-	if why := skipReason(e, service); why != "" {
-		s.leave(why, e)
+	if reason := skipReason(e, service); reason != "" {
+		s.recordSkipped(reason, e)
 		return
 	}
-	to, port := s.place(e, service)
-	key := seen{service: to, client: e.client()}
+	to, port := s.enforcementPoint(e, service)
+	key := requestKey{service: to, client: e.clientName()}
 	switch {
 	case !e.TCP && e.Count == 0 && !s.usesZtunnel(to):
-		path, _ := normal(e.Path)
-		key.method, key.path = e.Method, foldThings(path)
+		path, _ := normalizePath(e.Path)
+		key.method, key.path = e.Method, wildcardIDsForPolicy(path)
 	case port != 0:
 		key.path = strconv.Itoa(int(port))
 	}
 	if key.client == "" && s.usesZtunnel(to) {
-		s.leave(unidentified, e)
+		s.recordSkipped(skipNoIdentityAtZtunnel, e)
 		return
 	}
-	if s.seen == nil {
-		s.seen, s.ports = map[seen]int{}, map[destination]map[string][]uint16{}
+	if s.requestCounts == nil {
+		s.requestCounts, s.ports = map[requestKey]int{}, map[destination]map[string][]uint16{}
 	}
-	if _, known := s.seen[key]; !known && len(s.seen) >= maxSeen {
-		if !s.full {
-			s.seen = foldSiblings(s.seen, fewSiblings)
-			s.full = len(s.seen) > maxSeen*3/4 // Folding again for every new entry would take quadratic time.
+	if _, known := s.requestCounts[key]; !known && len(s.requestCounts) >= maxRequestKeys {
+		if !s.atCapacity {
+			s.requestCounts = collapseSiblings(s.requestCounts, siblingThresholdWhenFull)
+			s.atCapacity = len(s.requestCounts) > maxRequestKeys*3/4 // Folding again for every new entry would take quadratic time.
 		}
-		if len(s.seen) >= maxSeen {
-			s.leave(tooMany, e)
+		if len(s.requestCounts) >= maxRequestKeys {
+			s.recordSkipped(skipTooManyPaths, e)
 			return
 		}
 	}
-	s.seen[key] += e.weight()
+	s.requestCounts[key] += e.requestCount()
 	if s.ports[to] == nil {
 		s.ports[to] = map[string][]uint16{}
 	}
@@ -111,33 +111,33 @@ func (s *Suggestion) Add(e *Entry) {
 
 // skipReason returns why no rule is generated for e, or "".
 func skipReason(e *Entry, service istio.Object) string {
-	path, valid := normal(e.Path)
-	switch client := e.client(); {
-	case e.Refused || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
-		return turnedAway
+	path, valid := normalizePath(e.Path)
+	switch client := e.clientName(); {
+	case e.WasDenied || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
+		return skipRejected
 	case service.Name == "" && (e.Service != "" || e.workload.Name != ""):
-		return notInInput
+		return skipUnknownDestination
 	case service.Name == "":
-		return noService
-	case e.anonymous:
-		return ofClient
+		return skipNoService
+	case e.identityNotLogged:
+		return skipClientSideLog
 	case client == "nobody":
-		return nameless
-	case client != "" && !writable(client), !e.TCP && e.Count == 0 && (!valid || !writable(path) || !writable(e.Method)):
-		return unwritable
+		return skipNoIdentity
+	case client != "" && !isPolicyLiteral(client), !e.TCP && e.Count == 0 && (!valid || !isPolicyLiteral(path) || !isPolicyLiteral(e.Method)):
+		return skipNotExpressible
 	}
 	return ""
 }
 
-func (s *Suggestion) leave(why string, e *Entry) {
-	if s.LeftOut == nil {
-		s.LeftOut = map[string]int{}
+func (s *PolicyGenerator) recordSkipped(reason string, e *Entry) {
+	if s.SkippedByReason == nil {
+		s.SkippedByReason = map[string]int{}
 	}
-	s.LeftOut[why] += e.weight()
+	s.SkippedByReason[reason] += e.requestCount()
 }
 
 // writable tells whether a path means itself in a policy, as it is and with templates (the literals of Envoy's uri_template).
-func writable(path string) bool {
+func isPolicyLiteral(path string) bool {
 	return path != "" && !strings.ContainsFunc(path, func(c rune) bool {
 		return (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && !strings.ContainsRune("/-._~%!$&'()+,;:@=", c)
 	})
@@ -146,25 +146,25 @@ func writable(path string) bool {
 // How many siblings are taken for the names of things rather than of pages: below the first segment, and in it, where something has to follow: /{*}/orders.
 // What stands there alone is a page, however many there are, unless all are numbers or the like.
 const (
-	manySiblings = 20
-	fewSiblings  = 5
-	atRoot       = 5 // times as many
+	siblingThreshold         = 20
+	siblingThresholdWhenFull = 5
+	firstSegmentFactor       = 5 // times as many
 )
 
 // foldSiblings puts a wildcard in the place of segments that have many values where all else is the same.
-func foldSiblings(all map[seen]int, most int) map[seen]int {
+func collapseSiblings(all map[requestKey]int, threshold int) map[requestKey]int {
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
 			service destination
 			around  string
 		}
-		type siblings struct{ names, again map[string]bool } // again: seen more than once
+		type siblings struct{ names, repeated map[string]bool } // again: seen more than once
 		values := map[spot]siblings{}
-		each := func(k seen, f func(i int, at spot, segments []string) bool) {
+		each := func(k requestKey, f func(i int, at spot, segments []string) bool) {
 			segments := strings.Split(k.path, "/")
 			for i := len(segments) - 1; i > 0; i-- {
-				if segments[i] == wild || segments[i] == "" || isPage(segments[i]) || alone(segments) && !isID(segments[i]) {
+				if segments[i] == segmentWildcard || segments[i] == "" || isPageSegment(segments[i]) || isSingleSegment(segments) && !isIDSegment(segments[i]) {
 					continue
 				}
 				around := strings.Join(segments[:i], "/") + "/\x00/" + strings.Join(segments[i+1:], "/")
@@ -180,26 +180,26 @@ func foldSiblings(all map[seen]int, most int) map[seen]int {
 						values[at] = siblings{map[string]bool{}, map[string]bool{}}
 					}
 					if values[at].names[segments[i]] || n > 1 {
-						values[at].again[segments[i]] = true
+						values[at].repeated[segments[i]] = true
 					}
 					values[at].names[segments[i]] = true
 					return false
 				})
 			}
 		}
-		out := make(map[seen]int, len(all))
+		out := make(map[requestKey]int, len(all))
 		for k, n := range all {
 			if k.method != "" {
 				each(k, func(i int, at spot, segments []string) bool {
-					limit := most
+					limit := threshold
 					if i == 1 {
-						limit *= atRoot
+						limit *= firstSegmentFactor
 					}
 					// The names of things are asked for again. A scanner asks for each page once.
-					if there := values[at]; len(there.names) <= limit || 2*len(there.again) < len(there.names) {
+					if group := values[at]; len(group.names) <= limit || 2*len(group.repeated) < len(group.names) {
 						return false
 					}
-					segments[i] = wild
+					segments[i] = segmentWildcard
 					k.path, changed = strings.Join(segments, "/"), true
 					return true
 				})
@@ -213,29 +213,29 @@ func foldSiblings(all map[seen]int, most int) map[seen]int {
 
 // Policy allows what was seen of one Service.
 type Policy struct {
-	Service  istio.Object `json:"-"`
-	For      string       `json:"for"`
-	Requests int          `json:"requests"`
-	Rules    []Rule       `json:"rules"`
+	Service      istio.Object `json:"-"`
+	For          string       `json:"for"`
+	RequestCount int          `json:"requests"`
+	Rules        []Rule       `json:"rules"`
 	// Name is the name of the AuthorizationPolicy.
 	Name string `json:"name"`
 	// Pods is true if the policy selects the Service's pods instead of targeting its
 	// waypoint.
-	Pods bool `json:"pods,omitempty"`
+	SelectsPods bool `json:"pods,omitempty"`
 	// Selector has the labels of those pods, if the mesh is known.
 	Selector map[string]string `json:"selector,omitempty"`
 	// Ztunnel is true if ztunnel enforces the policy, so it has no HTTP conditions.
-	Ztunnel bool `json:"ztunnel,omitempty"`
+	EnforcedByZtunnel bool `json:"ztunnel,omitempty"`
 	// Waypoint is the identity of the Service's waypoint, which a policy for the pods
 	// admits. Its other rules are for clients that bypass the waypoint.
-	Waypoint string `json:"waypoint,omitempty"`
+	WaypointIdentity string `json:"waypoint,omitempty"`
 	// PodsOpen is true if the policy targets a waypoint and no policy was generated
 	// for the pods, because the input does not have the Service.
-	PodsOpen bool `json:"podsOpen,omitempty"`
+	PodsUnprotected bool `json:"podsOpen,omitempty"`
 	// Rare lists the infrequent requests that were omitted, and RareAllowed those
 	// that the rules allow.
-	Rare        []Evidence `json:"rare,omitempty"`
-	RareAllowed []Evidence `json:"rareAllowed,omitempty"`
+	RareOmitted []ObservedRequest `json:"rare,omitempty"`
+	RareAllowed []ObservedRequest `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
@@ -243,34 +243,34 @@ type Policy struct {
 // Rule allows some clients the same operations.
 type Rule struct {
 	// Principals are none where the log has no identities.
-	Principals []string    `json:"principals,omitempty"`
-	Operations []Operation `json:"operations"`
-	Requests   int         `json:"requests"`
+	Principals   []string    `json:"principals,omitempty"`
+	Operations   []Operation `json:"operations"`
+	RequestCount int         `json:"requests"`
 }
 
 // Operation is some methods of some paths, or ports of connections that are not HTTP.
 type Operation struct {
-	Methods  []string `json:"methods,omitempty"`
-	Paths    []string `json:"paths,omitempty"`
-	NotPaths []string `json:"notPaths,omitempty"`
-	Ports    []string `json:"ports,omitempty"`
-	Requests int      `json:"requests"`
+	Methods      []string `json:"methods,omitempty"`
+	Paths        []string `json:"paths,omitempty"`
+	NotPaths     []string `json:"notPaths,omitempty"`
+	Ports        []string `json:"ports,omitempty"`
+	RequestCount int      `json:"requests"`
 }
 
 // Evidence is what was seen, and how often.
-type Evidence struct {
-	Client   string `json:"client,omitempty"`
-	Method   string `json:"method,omitempty"`
-	Path     string `json:"path"` // or port
-	Requests int    `json:"requests"`
+type ObservedRequest struct {
+	Client string `json:"client,omitempty"`
+	Method string `json:"method,omitempty"`
+	Path   string `json:"path"` // or port
+	Count  int    `json:"requests"`
 }
 
 // Policies returns the generated policies, sorted by Service.
-func (s *Suggestion) Policies() []Policy {
-	all := map[destination]map[seen]int{}
-	for k, n := range foldSiblings(s.seen, manySiblings) {
+func (s *PolicyGenerator) Policies() []Policy {
+	all := map[destination]map[requestKey]int{}
+	for k, n := range collapseSiblings(s.requestCounts, siblingThreshold) {
 		if all[k.service] == nil {
-			all[k.service] = map[seen]int{}
+			all[k.service] = map[requestKey]int{}
 		}
 		all[k.service][k] = n
 	}
@@ -289,14 +289,14 @@ func (s *Suggestion) Policies() []Policy {
 // job has a few, and a scanner has hundreds.
 const maxRareKinds = 20
 
-func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
-	p := Policy{Service: to.Object, For: manifest.ObjectName(to.Object), Pods: to.pods}
+func (s *PolicyGenerator) buildPolicy(to destination, all map[requestKey]int) Policy {
+	p := Policy{Service: to.Object, For: manifest.ObjectName(to.Object), SelectsPods: to.atPods}
 	for _, n := range all {
-		p.Requests += n
+		p.RequestCount += n
 	}
-	least := s.Least
-	if least == 0 && p.Requests >= 30 {
-		least = max(3, min(p.Requests/1000, 10))
+	least := s.MinRequests
+	if least == 0 && p.RequestCount >= 30 {
+		least = max(3, min(p.RequestCount/1000, 10))
 	}
 	rareKinds := map[string]int{}
 	for k, n := range all {
@@ -304,38 +304,38 @@ func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
 			rareKinds[k.client]++
 		}
 	}
-	clients := map[string]map[seen]int{}
-	for _, k := range slices.SortedFunc(maps.Keys(all), compareSeen) {
+	clients := map[string]map[requestKey]int{}
+	for _, k := range slices.SortedFunc(maps.Keys(all), compareRequestKeys) {
 		if all[k] < least {
 			// A rare request may come from a monthly job. It is allowed unless the rule
 			// would admit every client, or the client looks like a scanner.
-			e := Evidence{k.client, k.method, k.path, all[k]}
-			if s.Least > 0 || k.client == "" || rareKinds[k.client] > maxRareKinds {
-				p.Rare = append(p.Rare, e)
+			e := ObservedRequest{k.client, k.method, k.path, all[k]}
+			if s.MinRequests > 0 || k.client == "" || rareKinds[k.client] > maxRareKinds {
+				p.RareOmitted = append(p.RareOmitted, e)
 				continue
 			}
 			p.RareAllowed = append(p.RareAllowed, e)
 		}
 		if clients[k.client] == nil {
-			clients[k.client] = map[seen]int{}
+			clients[k.client] = map[requestKey]int{}
 		}
 		clients[k.client][k] = all[k]
 	}
-	slices.SortStableFunc(p.Rare, func(a, b Evidence) int { return cmp.Compare(b.Requests, a.Requests) })
-	literal := literals(all)
+	slices.SortStableFunc(p.RareOmitted, func(a, b ObservedRequest) int { return cmp.Compare(b.Count, a.Count) })
+	literal := literalPathsByTemplate(all)
 	restrictPorts := s.hasSeveralPorts(to)
 	rules := map[string]*Rule{}
 	var order []*Rule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
 		r := Rule{Operations: []Operation{}}
-		if clients[client][seen{service: to, client: client}] == 0 { // Otherwise, the client may send anything.
-			r.Operations = operations(clients[client], literal)
+		if clients[client][requestKey{service: to, client: client}] == 0 { // Otherwise, the client may send anything.
+			r.Operations = buildOperations(clients[client], literal)
 		} else if client == "" {
 			continue // The rule would allow everything.
 		}
 		for i := range r.Operations {
 			if op := &r.Operations[i]; len(op.Methods) > 0 && restrictPorts {
-				op.Ports = portNames(s.ports[to][client])
+				op.Ports = formatPorts(s.ports[to][client])
 			}
 		}
 		key := ""
@@ -352,11 +352,11 @@ func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
 			order = append(order, known)
 		} else {
 			for i := range r.Operations {
-				known.Operations[i].Requests += r.Operations[i].Requests
+				known.Operations[i].RequestCount += r.Operations[i].RequestCount
 			}
 		}
 		for _, n := range clients[client] {
-			known.Requests += n
+			known.RequestCount += n
 		}
 		if client != "" {
 			known.Principals = append(known.Principals, client)
@@ -368,22 +368,22 @@ func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
 	return p
 }
 
-func compareSeen(a, b seen) int {
+func compareRequestKeys(a, b requestKey) int {
 	return cmp.Or(cmp.Compare(a.client, b.client), cmp.Compare(a.path, b.path), cmp.Compare(a.method, b.method))
 }
 
 // literals are the paths of a Service without a wildcard, by those with one that stand for them too.
-func literals(all map[seen]int) map[string][]string {
+func literalPathsByTemplate(all map[requestKey]int) map[string][]string {
 	found := map[string]bool{}
-	var wide templates
+	var wide templateTrie
 	for k := range all {
-		if wide.add(k.path); k.method != "" && !strings.Contains(k.path, wild) {
+		if wide.add(k.path); k.method != "" && !strings.Contains(k.path, segmentWildcard) {
 			found[k.path] = true
 		}
 	}
 	out := map[string][]string{}
 	for _, path := range slices.Sorted(maps.Keys(found)) {
-		for _, template := range wide.fitting(path) {
+		for _, template := range wide.matching(path) {
 			out[template] = append(out[template], path)
 		}
 	}
@@ -391,28 +391,28 @@ func literals(all map[seen]int) map[string][]string {
 }
 
 // operations are what a client did: the paths by the methods that it used. A path with a wildcard leaves out those that it also fits and the client did not ask for.
-func operations(did map[seen]int, literal map[string][]string) []Operation {
+func buildOperations(counts map[requestKey]int, literal map[string][]string) []Operation {
 	methods, count := map[string][]string{}, map[string]int{}
 	var out []Operation
 	ports := Operation{}
-	for _, k := range slices.SortedFunc(maps.Keys(did), compareSeen) {
+	for _, k := range slices.SortedFunc(maps.Keys(counts), compareRequestKeys) {
 		if k.method == "" {
-			ports.Ports, ports.Requests = append(ports.Ports, k.path), ports.Requests+did[k]
+			ports.Ports, ports.RequestCount = append(ports.Ports, k.path), ports.RequestCount+counts[k]
 			continue
 		}
 		methods[k.path] = append(methods[k.path], k.method)
-		count[k.path] += did[k]
+		count[k.path] += counts[k]
 	}
 	paths := slices.Sorted(maps.Keys(methods))
-	var own templates
+	var own templateTrie
 	for _, path := range paths {
 		own.add(path)
 	}
 	for _, path := range paths { // what a wildcard of the same client allows as well needs no words of its own
-		if strings.Contains(path, wild) {
+		if strings.Contains(path, segmentWildcard) {
 			continue
 		}
-		for _, other := range own.fitting(path) {
+		for _, other := range own.matching(path) {
 			if slices.Equal(methods[path], methods[other]) {
 				count[other] += count[path]
 				count[path] = 0
@@ -427,7 +427,7 @@ func operations(did map[seen]int, literal map[string][]string) []Operation {
 		}
 		var not []string
 		for _, l := range literal[path] {
-			if !subset(methods[path], methods[l]) {
+			if !isSubset(methods[path], methods[l]) {
 				not = append(not, l)
 			}
 		}
@@ -438,7 +438,7 @@ func operations(did map[seen]int, literal map[string][]string) []Operation {
 			byMethods[key] = i
 			out = append(out, Operation{Methods: methods[path], NotPaths: not})
 		}
-		out[i].Paths, out[i].Requests = append(out[i].Paths, path), out[i].Requests+count[path]
+		out[i].Paths, out[i].RequestCount = append(out[i].Paths, path), out[i].RequestCount+count[path]
 	}
 	if len(ports.Ports) > 0 {
 		out = append(out, ports)
@@ -446,6 +446,6 @@ func operations(did map[seen]int, literal map[string][]string) []Operation {
 	return out
 }
 
-func subset(some, all []string) bool {
+func isSubset(some, all []string) bool {
 	return !slices.ContainsFunc(some, func(s string) bool { return !slices.Contains(all, s) })
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A log with more pages than are kept is read to its end in time that grows with it: what has no room any more is counted, and not made room for again and again.
-func TestSuggestOfManyPages(t *testing.T) {
+func TestGeneratorSkipsPathsOverLimit(t *testing.T) {
 	const pages = 230_000
 	var log strings.Builder
 	for i := range pages {
@@ -21,21 +21,21 @@ func TestSuggestOfManyPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &traffic.Suggestion{}
+	s := &traffic.PolicyGenerator{}
 	if err := r.Read("access.log", strings.NewReader(log.String()), s.Add); err != nil {
 		t.Fatal(err)
 	}
 	left := 0
-	for _, n := range s.LeftOut {
+	for _, n := range s.SkippedByReason {
 		left += n
 	}
 	if left == 0 || left >= pages/2 {
-		t.Errorf("%d of %d requests are left out: %v", left, pages, s.LeftOut)
+		t.Errorf("%d of %d requests are left out: %v", left, pages, s.SkippedByReason)
 	}
 }
 
 // A policy is for who enforces it in the mesh, whoever has written the log.
-func TestSuggestPlaces(t *testing.T) {
+func TestGeneratedPolicyMatchesEnforcer(t *testing.T) {
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: {app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {%s}}\n"
 	for labels, want := range map[string]string{
 		"istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint": "targetRefs:",
@@ -46,8 +46,8 @@ func TestSuggestPlaces(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		all, _ := read(t, traffic.Options{}, strings.Repeat(`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
-		s := traffic.Suggestion{Mesh: set}
+		all, _ := readLog(t, traffic.Options{}, strings.Repeat(`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
+		s := traffic.PolicyGenerator{Mesh: set}
 		for i := range all {
 			s.Add(&all[i])
 		}

@@ -27,11 +27,11 @@ import (
 )
 
 // Fields are attributes of requests that policies ask about.
-type Fields uint16
+type FieldSet uint16
 
 // The attributes that logs may have.
 const (
-	Method Fields = 1 << iota
+	Method FieldSet = 1 << iota
 	Path
 	Host
 	Identity
@@ -41,15 +41,15 @@ const (
 	DestinationIP
 	SNI
 	UserAgent
-	never // no log has it: tokens, other headers, metadata
+	neverLogged // no log has it: tokens, other headers, metadata
 )
 
 // names are those of the fields in their order, for people.
-var names = []string{"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address", "SNI", "user agent", "tokens or other headers"}
+var fieldDisplayNames = []string{"method", "path", "host", "client identity", "client address", "remote address", "port", "destination address", "SNI", "user agent", "tokens or other headers"}
 
-func (f Fields) String() string {
+func (f FieldSet) String() string {
 	var out []string
-	for i, name := range names {
+	for i, name := range fieldDisplayNames {
 		if f&(1<<i) != 0 {
 			out = append(out, name)
 		}
@@ -61,13 +61,13 @@ func (f Fields) String() string {
 type Entry struct {
 	query.Query
 	// Has is what the log tells. A field of Query that is not in it says nothing.
-	Has Fields
+	KnownFields FieldSet
 	// Service is the host name of what was called, out of the cluster's or route's name; "" if the log does not tell.
 	Service string
 	// Status is the answer's; 0 if the log does not tell, or there was none.
 	Status int
 	// Refused says that policies refused it when it was logged.
-	Refused bool
+	WasDenied bool
 	// Count is the number of requests that the entry stands for if it summarizes
 	// metrics. It is zero for a line of an access log.
 	Count int
@@ -75,135 +75,135 @@ type Entry struct {
 	namespace string
 	workload  istio.Object
 	// atWaypoint says that Service comes from a waypoint's route, which may have led the request to another Service than was called.
-	atWaypoint bool
+	loggedAtWaypoint bool
 	// atPods says that the pods' own proxy has logged it: their sidecar or ztunnel.
-	atPods bool
+	loggedAtPods bool
 	// outbound says that the client's side has logged it: its sidecar, or a gateway. Anonymous says that the log has identities, but not here: a sidecar
 	// gives its pod one after it has logged.
-	outbound, anonymous bool
+	loggedAtClient, identityNotLogged bool
 	// blind says that a ztunnel has logged it, which does not see whether it is HTTP.
-	blind   bool
-	dialled uint16 // the port of the address that the client has connected to
+	protocolUnknown bool
+	dialedPort      uint16 // the port of the address that the client has connected to
 	// wrong says that a value was not of its field's kind: the line has another format.
-	wrong bool
+	malformed bool
 }
 
 // Object is the Service that was called. ok is false for a host that is no Service's.
-func (e *Entry) Object() (o istio.Object, ok bool) {
+func (e *Entry) ServiceObject() (o istio.Object, ok bool) {
 	parts := strings.SplitN(e.Service, ".", 4)
-	if len(parts) < 3 || parts[2] != "svc" || !isLabel(parts[0]) || !isLabel(parts[1]) {
+	if len(parts) < 3 || parts[2] != "svc" || !isDNSLabel(parts[0]) || !isDNSLabel(parts[1]) {
 		return istio.Object{}, false
 	}
 	return istio.Object{Kind: "Service", Namespace: parts[1], Name: parts[0]}, true
 }
 
 // isLabel knows the names that Kubernetes gives Services and namespaces (RFC 1123).
-func isLabel(s string) bool {
+func isDNSLabel(s string) bool {
 	return s != "" && len(s) <= 63 && !strings.ContainsFunc(s, func(c rune) bool { return (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' })
 }
 
 // field takes one value of a log. "-" is Envoy's for what is not there, which is something else than a log that does not have it.
-func (e *Entry) field(f logField, value string) {
+func (e *Entry) setField(f logField, value string) {
 	absent := value == "-" || value == ""
 	if absent {
 		value = ""
 	}
 	switch f {
 	case fieldMethod:
-		e.Has |= Method
-		e.Method, e.wrong = value, e.wrong || !isToken(value)
+		e.KnownFields |= Method
+		e.Method, e.malformed = value, e.malformed || !isMethodToken(value)
 	case fieldPath:
-		e.Has |= Path
+		e.KnownFields |= Path
 		if scheme, rest, ok := strings.Cut(value, "://"); ok && (scheme == "http" || scheme == "https") { // a whole URL
 			_, path, _ := strings.Cut(rest, "/")
 			value = "/" + path
 		}
 		e.Path = value
 	case fieldHost:
-		e.Has |= Host
-		e.Host, e.wrong = value, e.wrong || strings.ContainsAny(value, " \t\"\\")
+		e.KnownFields |= Host
+		e.Host, e.malformed = value, e.malformed || strings.ContainsAny(value, " \t\"\\")
 	case fieldIdentity:
 		if len(value) > 2 && value[0] == '"' { // %FILTER_STATE% writes JSON unless it is told PLAIN
 			value = strings.Trim(value, `"`)
 		}
-		e.Has |= Identity
-		e.Source, e.wrong = value, e.wrong || !absent && !isIdentity(value)
-	case fieldSource:
-		if a, ok := e.address(value); ok {
-			e.Has |= SourceIP
+		e.KnownFields |= Identity
+		e.Source, e.malformed = value, e.malformed || !absent && !isIdentity(value)
+	case fieldDirectRemoteAddr:
+		if a, ok := e.parseAddress(value); ok {
+			e.KnownFields |= SourceIP
 			e.SourceIP = a.Addr()
 		}
-	case fieldRemote: // of a proxy that believes no x-forwarded-for, as waypoints are, it is also who has connected
-		if a, ok := e.address(value); ok {
-			e.Has |= RemoteIP
+	case fieldRemoteAddr: // of a proxy that believes no x-forwarded-for, as waypoints are, it is also who has connected
+		if a, ok := e.parseAddress(value); ok {
+			e.KnownFields |= RemoteIP
 			e.RemoteIP = a.Addr()
-			if e.Has&SourceIP == 0 {
-				e.Has |= SourceIP
+			if e.KnownFields&SourceIP == 0 {
+				e.KnownFields |= SourceIP
 				e.SourceIP = a.Addr()
 			}
 		}
-	case fieldLocal:
-		if a, ok := e.address(value); ok && a.Port() != 0 {
-			e.Has |= DestinationIP | Port
-			e.DestinationIP, e.Port, e.dialled = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
+	case fieldLocalAddr:
+		if a, ok := e.parseAddress(value); ok && a.Port() != 0 {
+			e.KnownFields |= DestinationIP | Port
+			e.DestinationIP, e.Port, e.dialedPort = a.Addr(), cmp.Or(e.Port, a.Port()), a.Port()
 		}
 	case fieldSNI:
-		e.Has |= SNI
+		e.KnownFields |= SNI
 		e.ServerName = value
 		if strings.HasPrefix(value, "outbound_.") { // what sidecars call each other by: of an inbound log nothing else tells the Service
-			e.cluster(strings.ReplaceAll(value, "_.", "|"))
+			e.parseClusterName(strings.ReplaceAll(value, "_.", "|"))
 		}
-	case fieldAgent:
-		e.Has |= UserAgent
+	case fieldUserAgent:
+		e.KnownFields |= UserAgent
 		if !absent {
 			e.Headers = append(e.Headers, query.Header{Name: "user-agent", Value: value})
 		}
 	case fieldCluster:
-		e.outbound = e.outbound || strings.HasPrefix(value, "outbound|")
-		e.cluster(value)
+		e.loggedAtClient = e.loggedAtClient || strings.HasPrefix(value, "outbound|")
+		e.parseClusterName(value)
 	case fieldPort:
 		port, err := strconv.ParseUint(value, 10, 16)
-		if e.wrong = e.wrong || err != nil && !absent; port != 0 {
-			e.Has |= Port
-			e.Port, e.dialled = cmp.Or(e.Port, uint16(port)), uint16(port)
+		if e.malformed = e.malformed || err != nil && !absent; port != 0 {
+			e.KnownFields |= Port
+			e.Port, e.dialedPort = cmp.Or(e.Port, uint16(port)), uint16(port)
 		}
 	case fieldStatus:
 		status, err := strconv.ParseUint(value, 10, 16)
-		e.Status, e.wrong = int(status), e.wrong || err != nil && !absent
+		e.Status, e.malformed = int(status), e.malformed || err != nil && !absent
 	case fieldDetails:
-		e.Refused = e.Refused || strings.HasPrefix(value, "rbac_access_denied") || strings.HasPrefix(value, "ext_authz_denied")
+		e.WasDenied = e.WasDenied || strings.HasPrefix(value, "rbac_access_denied") || strings.HasPrefix(value, "ext_authz_denied")
 	case fieldProtocol, fieldOther:
 	}
 }
 
 // cluster reads istiod's names: <direction>|<port>|<subset or protocol>|<host>.
-func (e *Entry) cluster(name string) {
+func (e *Entry) parseClusterName(name string) {
 	parts := strings.Split(strings.TrimSuffix(name, ";"), "|")
-	e.atPods = e.atPods || len(parts) == 4 && parts[0] == "inbound"
+	e.loggedAtPods = e.loggedAtPods || len(parts) == 4 && parts[0] == "inbound"
 	if len(parts) != 4 || parts[3] == "" || e.Service != "" {
 		return
 	}
-	e.Service, e.atWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
+	e.Service, e.loggedAtWaypoint = strings.ToLower(parts[3]), parts[0] == "inbound-vip"
 	if port, err := strconv.ParseUint(parts[1], 10, 16); err == nil && port != 0 {
-		e.Has |= Port
+		e.KnownFields |= Port
 		e.Port = uint16(port)
 	}
 }
 
 // done settles what depends on several fields.
-func (e *Entry) done() (ok bool) {
-	if e.wrong {
+func (e *Entry) finalize() (ok bool) {
+	if e.malformed {
 		return false
 	}
-	if e.anonymous = e.outbound && e.Has&Identity != 0 && e.Source == ""; e.anonymous {
-		e.Has &^= Identity
+	if e.identityNotLogged = e.loggedAtClient && e.KnownFields&Identity != 0 && e.Source == ""; e.identityNotLogged {
+		e.KnownFields &^= Identity
 	}
-	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.atPods && e.Service == "" && strings.HasSuffix(host, ".svc.cluster.local") {
+	if host, _, _ := strings.Cut(strings.ToLower(e.Host), ":"); e.loggedAtPods && e.Service == "" && strings.HasSuffix(host, ".svc.cluster.local") {
 		e.Service = host // the name of a sidecar's inbound cluster has none
 	}
-	e.TCP = e.Has&Method != 0 && e.Method == "" || e.Has&(Method|Path) == 0
+	e.TCP = e.KnownFields&Method != 0 && e.Method == "" || e.KnownFields&(Method|Path) == 0
 	if e.TCP {
-		return e.Service != "" || e.Has&(Port|Identity) != 0
+		return e.Service != "" || e.KnownFields&(Port|Identity) != 0
 	}
 	if strings.ContainsFunc(e.Path, func(c rune) bool { return c <= ' ' || c == '"' || c == 0x7f }) {
 		return false // no request line can have that, nor HTTP/2 (RFC 9113, 8.3.1)
@@ -212,7 +212,7 @@ func (e *Entry) done() (ok bool) {
 }
 
 // isToken knows what can be a method (RFC 9110, 5.6.2); "" is that of a connection without HTTP.
-func isToken(s string) bool {
+func isMethodToken(s string) bool {
 	if s != "" && !unicode.IsLetter(rune(s[0])) {
 		return false // HTTP allows it, but in a log it is a number or a date in the wrong place
 	}
@@ -227,13 +227,13 @@ func isIdentity(s string) bool {
 }
 
 // address reads one with or without a port. Sockets of one machine, and Envoy's listeners in its own process, have none.
-func (e *Entry) address(s string) (netip.AddrPort, bool) {
+func (e *Entry) parseAddress(s string) (netip.AddrPort, bool) {
 	if a, err := netip.ParseAddrPort(s); err == nil {
 		return a, true
 	}
 	a, err := netip.ParseAddr(s)
 	if err != nil && s != "" && !strings.HasPrefix(s, "envoy://") && s[0] != '/' && s[0] != '@' {
-		e.wrong = true
+		e.malformed = true
 	}
 	return netip.AddrPortFrom(a, 0), err == nil
 }

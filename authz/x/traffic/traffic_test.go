@@ -13,10 +13,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 )
 
-const plain = `[2026-12-21T18:00:00.000Z] "GET /cart/1?x=1 HTTP/2" 200 - via_upstream - "-" 0 5 1 1 "-" "curl/8" "id" "cart:80" "10.244.215.11:8080" ` +
+const istioLogLine = `[2026-12-21T18:00:00.000Z] "GET /cart/1?x=1 HTTP/2" 200 - via_upstream - "-" 0 5 1 1 "-" "curl/8" "id" "cart:80" "10.244.215.11:8080" ` +
 	`inbound-vip|80|http|cart.shop.svc.cluster.local 10.0.0.1:1 10.96.180.183:80 10.244.51.81:50024 - default`
 
-func read(t *testing.T, o traffic.Options, log string) ([]traffic.Entry, traffic.Stats) {
+func readLog(t *testing.T, o traffic.Options, log string) ([]traffic.Entry, traffic.Stats) {
 	t.Helper()
 	r, err := traffic.NewReader(o)
 	if err != nil {
@@ -30,23 +30,23 @@ func read(t *testing.T, o traffic.Options, log string) ([]traffic.Entry, traffic
 }
 
 // One request in the forms in which people have it.
-func TestForms(t *testing.T) {
+func TestReadLogFormats(t *testing.T) {
 	const json = `{"method":"GET","path":"/cart/1?x=1","authority":"cart:80","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local"}`
 	for _, c := range []struct {
 		name, log string
 		options   traffic.Options
-		lacks     traffic.Fields
+		lacks     traffic.FieldSet
 	}{
-		{"Istio's text", plain, traffic.Options{}, traffic.Identity},
-		{"with a reason at its end", plain + ` "no ALLOW policy \"matches\""`, traffic.Options{}, traffic.Identity},
-		{"kubectl logs --timestamps", "2026-12-21T18:00:00.1Z " + plain, traffic.Options{}, 0},
-		{"kubectl logs --prefix", "[pod/waypoint-7/istio-proxy] " + plain, traffic.Options{}, 0},
-		{"containerd's", "2026-12-21T18:00:00.1Z stdout F " + plain, traffic.Options{}, 0},
-		{"docker's", fmt.Sprintf(`{"log":%q,"stream":"stdout"}`, plain+"\n"), traffic.Options{}, 0},
-		{"with CRLF and a mark", "\ufeff" + plain + "\r\n", traffic.Options{}, 0},
-		{"of PowerShell", utf16Text(plain + "\r\n" + plain), traffic.Options{}, 0},
-		{"with CR alone", plain + "\r" + plain, traffic.Options{}, 0},
-		{"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local", "inbound|8080||", ":50024 -", ":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(plain),
+		{"Istio's text", istioLogLine, traffic.Options{}, traffic.Identity},
+		{"with a reason at its end", istioLogLine + ` "no ALLOW policy \"matches\""`, traffic.Options{}, traffic.Identity},
+		{"kubectl logs --timestamps", "2026-12-21T18:00:00.1Z " + istioLogLine, traffic.Options{}, 0},
+		{"kubectl logs --prefix", "[pod/waypoint-7/istio-proxy] " + istioLogLine, traffic.Options{}, 0},
+		{"containerd's", "2026-12-21T18:00:00.1Z stdout F " + istioLogLine, traffic.Options{}, 0},
+		{"docker's", fmt.Sprintf(`{"log":%q,"stream":"stdout"}`, istioLogLine+"\n"), traffic.Options{}, 0},
+		{"with CRLF and a mark", "\ufeff" + istioLogLine + "\r\n", traffic.Options{}, 0},
+		{"of PowerShell", utf16Text(istioLogLine + "\r\n" + istioLogLine), traffic.Options{}, 0},
+		{"with CR alone", istioLogLine + "\r" + istioLogLine, traffic.Options{}, 0},
+		{"a sidecar's, of what came in", strings.NewReplacer("inbound-vip|80|http|cart.shop.svc.cluster.local", "inbound|8080||", ":50024 -", ":50024 outbound_.80_._.cart.shop.svc.cluster.local").Replace(istioLogLine),
 			traffic.Options{}, traffic.Identity},
 		{"Istio's JSON", json, traffic.Options{}, traffic.Identity},
 		{"JSON in an array", "[\n" + json + ",\n" + json + "]", traffic.Options{}, 0},
@@ -58,16 +58,16 @@ func TestForms(t *testing.T) {
 			traffic.Options{Format: "%REQ(:METHOD)%;%REQ(:PATH)%;%REQ(:AUTHORITY)%;%UPSTREAM_CLUSTER%;%DOWNSTREAM_PEER_URI_SAN%"}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			all, stats := read(t, c.options, c.log)
+			all, stats := readLog(t, c.options, c.log)
 			if len(all) == 0 {
 				t.Fatalf("%+v", stats)
 			}
 			e := all[0]
-			if o, ok := e.Object(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok || o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
+			if o, ok := e.ServiceObject(); e.Method != "GET" || e.Path != "/cart/1?x=1" || e.Host != "cart:80" || !ok || o.Name != "cart" || o.Namespace != "shop" || e.Port != 80 {
 				t.Errorf("%+v", e)
 			}
-			if e.Has&c.lacks != 0 {
-				t.Errorf("it has the %s", e.Has&c.lacks)
+			if e.KnownFields&c.lacks != 0 {
+				t.Errorf("it has the %s", e.KnownFields&c.lacks)
 			}
 		})
 	}
@@ -85,20 +85,20 @@ func utf16Text(s string) string {
 // A client writes its own user agent. It must not write the fields after it.
 func TestClientCannotForgeFields(t *testing.T) {
 	forged := `x" "id" "other:80" "10.1.1.1:1" inbound-vip|80|http|other.shop.svc.cluster.local 10.0.0.1:1 10.96.0.1:80 10.0.0.2:1 - default`
-	all, _ := read(t, traffic.Options{}, strings.Replace(plain, "curl/8", forged, 1))
+	all, _ := readLog(t, traffic.Options{}, strings.Replace(istioLogLine, "curl/8", forged, 1))
 	if len(all) != 1 || all[0].Host != "cart:80" || all[0].Service != "cart.shop.svc.cluster.local" {
 		t.Errorf("%+v", all)
 	}
 }
 
 // A connection that is not HTTP has neither method nor path.
-func TestConnection(t *testing.T) {
-	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ", " 0 ").Replace(plain)
-	all, stats := read(t, traffic.Options{}, tcp)
+func TestReadTCPConnection(t *testing.T) {
+	tcp := strings.NewReplacer("GET /cart/1?x=1 HTTP/2", "- - -", "cart:80", "-", "|80|http|", "|3306|tcp|", " 200 ", " 0 ").Replace(istioLogLine)
+	all, stats := readLog(t, traffic.Options{}, tcp)
 	if len(all) != 1 || !all[0].TCP || all[0].Port != 3306 {
 		t.Fatalf("%+v %+v", all, stats)
 	}
-	var s traffic.Suggestion
+	var s traffic.PolicyGenerator
 	s.Add(&all[0])
 	if p := s.Policies(); len(p) != 1 || fmt.Sprint(p[0].Rules[0].Operations[0].Ports) != "[3306]" {
 		t.Errorf("%+v", p)
@@ -106,44 +106,44 @@ func TestConnection(t *testing.T) {
 }
 
 // What is no entry is counted, and the proxy's own log is none of that.
-func TestOtherLines(t *testing.T) {
+func TestNonEntryLinesAreCounted(t *testing.T) {
 	log := strings.Join([]string{
-		plain, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected", "[2026-12-21 18:00:00.123][12][warning][config] text", `time=2026 level=INFO msg="request denied"`,
-		"something else", `{"a": 1}`, strings.Repeat("x", 2<<20), strings.Replace(plain, "/cart/1", "/cart/\xff", 1),
+		istioLogLine, "", "2026-12-21T18:00:00.000000Z\tinfo\txdsproxy\tconnected", "[2026-12-21 18:00:00.123][12][warning][config] text", `time=2026 level=INFO msg="request denied"`,
+		"something else", `{"a": 1}`, strings.Repeat("x", 2<<20), strings.Replace(istioLogLine, "/cart/1", "/cart/\xff", 1),
 	}, "\n")
-	all, stats := read(t, traffic.Options{}, log)
-	if len(all) != 1 || stats.Others != 4 || stats.Unread != 4 || len(stats.Examples) != 3 || stats.Examples[0].Line != 6 {
+	all, stats := readLog(t, traffic.Options{}, log)
+	if len(all) != 1 || stats.ProxyLogLines != 4 || stats.UnparsedLines != 4 || len(stats.UnparsedExamples) != 3 || stats.UnparsedExamples[0].Line != 6 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 }
 
 // Compressed logs are read, and one that was still being written as far as it goes.
-func TestCompressed(t *testing.T) {
+func TestReadGzippedLog(t *testing.T) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
-	if _, err := z.Write([]byte(strings.Repeat(plain+"\n", 1000))); err != nil {
+	if _, err := z.Write([]byte(strings.Repeat(istioLogLine+"\n", 1000))); err != nil {
 		t.Fatal(err)
 	}
 	if err := z.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if all, stats := read(t, traffic.Options{}, b.String()); len(all) != 1000 || len(stats.Cut) != 1 {
+	if all, stats := readLog(t, traffic.Options{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 1 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 	if err := z.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if all, stats := read(t, traffic.Options{}, b.String()); len(all) != 1000 || len(stats.Cut) != 0 {
+	if all, stats := readLog(t, traffic.Options{}, b.String()); len(all) != 1000 || len(stats.TruncatedFiles) != 0 {
 		t.Errorf("%d entries, %+v", len(all), stats)
 	}
 }
 
 // Where a log lacks what a policy asks about, only that is said which holds whatever it was.
-func TestWhatTheLogDoesNotHave(t *testing.T) {
+func TestReplayWithMissingAttributes(t *testing.T) {
 	for _, c := range []struct {
-		spec string
-		want traffic.Verdict
-		why  string
+		spec   string
+		want   traffic.Decision
+		reason string
 	}{
 		{`{rules: [{to: [{operation: {methods: [GET]}}]}]}`, traffic.Allowed, ""},
 		{`{rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET]}}]}]}`, traffic.Unknown, "client identity"},
@@ -161,24 +161,24 @@ func TestWhatTheLogDoesNotHave(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		p := traffic.Policies{Set: set}
-		all, _ := read(t, traffic.Options{}, plain)
+		p := traffic.Replayer{Set: set}
+		all, _ := readLog(t, traffic.Options{}, istioLogLine)
 		a, err := p.Decide(&all[0])
 		if err != nil {
 			t.Fatal(err)
 		}
-		why := ""
-		if a.Why != nil {
-			why = a.Why()
+		reason := ""
+		if a.Explain != nil {
+			reason = a.Explain()
 		}
-		if a.Verdict != c.want || !strings.Contains(why, c.why) {
-			t.Errorf("%s: %s %s, want %s %s", c.spec, a.Verdict, why, c.want, c.why)
+		if a.Decision != c.want || !strings.Contains(reason, c.reason) {
+			t.Errorf("%s: %s %s, want %s %s", c.spec, a.Decision, reason, c.want, c.reason)
 		}
 	}
 }
 
 // A host of a ServiceEntry is not taken for the only Service that there are policies for.
-func TestAnotherHost(t *testing.T) {
+func TestReplayRejectsUnknownHost(t *testing.T) {
 	set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(`
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -188,8 +188,8 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 		t.Fatal(err)
 	}
 	for host, want := range map[string]bool{"cart.shop.svc.cluster.local": true, "api.example.com": false} {
-		all, _ := read(t, traffic.Options{}, strings.Replace(plain, "cart.shop.svc.cluster.local", host, 1))
-		p := traffic.Policies{Set: set}
+		all, _ := readLog(t, traffic.Options{}, strings.Replace(istioLogLine, "cart.shop.svc.cluster.local", host, 1))
+		p := traffic.Replayer{Set: set}
 		if _, err := p.Decide(&all[0]); (err == nil) != want {
 			t.Errorf("%s: %v", host, err)
 		}
@@ -198,7 +198,7 @@ spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}`)}}, m
 
 // FuzzRead: no line brings the reader down, and each is counted once.
 func FuzzRead(f *testing.F) {
-	f.Add(plain)
+	f.Add(istioLogLine)
 	f.Add(`{"log":"{\"method\":\"GET\",\"path\":\"/\"}"}`)
 	f.Add("[] \"- - -\" 0")
 	f.Fuzz(func(t *testing.T, line string) {
@@ -206,16 +206,16 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var s traffic.Suggestion
+		var s traffic.PolicyGenerator
 		if err := r.Read("log", strings.NewReader(line), s.Add); err != nil {
 			return
 		}
-		if n := r.Stats.Entries + r.Stats.Others + r.Stats.Unread; n != r.Stats.Lines {
+		if n := r.Stats.Entries + r.Stats.ProxyLogLines + r.Stats.UnparsedLines; n != r.Stats.Lines {
 			t.Errorf("%+v", r.Stats)
 		}
 		var out strings.Builder
 		policies := s.Policies()
-		if err := traffic.WriteYAML(&out, policies, s.LeftOut); err != nil {
+		if err := traffic.WriteYAML(&out, policies, s.SkippedByReason); err != nil {
 			t.Fatal(err)
 		}
 		if set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(out.String())}}, manifest.Options{}); err != nil || len(set.Policies) != len(policies) {
@@ -225,7 +225,7 @@ func FuzzRead(f *testing.F) {
 }
 
 // Policies are asked about the Service that was called. A waypoint's log names the one that a route led to.
-func TestRouted(t *testing.T) {
+func TestReroutedRequestKeepsCalledService(t *testing.T) {
 	log := ""
 	for _, l := range []string{
 		"cart:80 inbound-vip|8080|http|cart-v2.shop.svc.cluster.local 10.96.0.10:80",          // not known yet: by its host
@@ -249,8 +249,8 @@ func TestRouted(t *testing.T) {
 	}); err != nil {
 		t.Fatal(err)
 	}
-	if want := "[cart:80 cart:80 cart:80 cart:80 cart:80 stock:80 :8080]"; fmt.Sprint(got) != want || r.Stats.Routed != 3 {
-		t.Errorf("%v, %d routed; want %s", got, r.Stats.Routed, want)
+	if want := "[cart:80 cart:80 cart:80 cart:80 cart:80 stock:80 :8080]"; fmt.Sprint(got) != want || r.Stats.ReroutedRequests != 3 {
+		t.Errorf("%v, %d routed; want %s", got, r.Stats.ReroutedRequests, want)
 	}
 }
 
@@ -270,8 +270,8 @@ func TestIndentedJSON(t *testing.T) {
 		"on one line":    {"[" + `{"method": "GET", "path": "/"}` + "]", 1, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			all, stats := read(t, traffic.Options{}, c.log)
-			if len(all) != c.entries || (len(stats.Cut) > 0) != c.cut || stats.Unread > 0 {
+			all, stats := readLog(t, traffic.Options{}, c.log)
+			if len(all) != c.entries || (len(stats.TruncatedFiles) > 0) != c.cut || stats.UnparsedLines > 0 {
 				t.Errorf("%d entries, %+v", len(all), stats)
 			}
 		})
@@ -279,7 +279,7 @@ func TestIndentedJSON(t *testing.T) {
 }
 
 // A CUSTOM policy about what no log has may ask its provider, or not. It cannot be told that nobody is meant by an identity.
-func TestCustomByHeader(t *testing.T) {
+func TestReplayCustomPolicyOnUnloggedHeader(t *testing.T) {
 	set, err := manifest.Read([]manifest.Source{{Name: "p.yaml", Data: []byte(`
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -293,13 +293,13 @@ spec:
 	if err != nil {
 		t.Fatal(err)
 	}
-	entries, _ := read(t, traffic.Options{}, plain)
+	entries, _ := readLog(t, traffic.Options{}, istioLogLine)
 	if len(entries) != 1 {
 		t.Fatal("no entry")
 	}
-	p := &traffic.Policies{Set: set}
-	answer, err := p.Decide(&entries[0])
-	if err != nil || answer.Verdict != traffic.Allowed {
-		t.Errorf("%+v %v", answer, err)
+	p := &traffic.Replayer{Set: set}
+	result, err := p.Decide(&entries[0])
+	if err != nil || result.Decision != traffic.Allowed {
+		t.Errorf("%+v %v", result, err)
 	}
 }

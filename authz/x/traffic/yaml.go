@@ -14,7 +14,7 @@ import (
 )
 
 // WriteYAML writes the policies as objects for kubectl, with the evidence of each rule as comments.
-func WriteYAML(w io.Writer, policies []Policy, leftOut map[string]int) error {
+func WriteYAML(w io.Writer, policies []Policy, skipped map[string]int) error {
 	var b strings.Builder
 	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
 		"you apply them.\n")
@@ -25,11 +25,11 @@ func WriteYAML(w io.Writer, policies []Policy, leftOut map[string]int) error {
 			"identities, add to accessLogFormat:\n" +
 			"# %FILTER_STATE(io.istio.peer_principal:PLAIN)% for waypoints, %DOWNSTREAM_PEER_URI_SAN% for sidecars.\n")
 	}
-	for _, why := range sortedByCount(leftOut) {
-		fmt.Fprintf(&b, "# Skipped %s: %s\n", requests(leftOut[why]), why)
+	for _, reason := range sortedByCount(skipped) {
+		fmt.Fprintf(&b, "# Skipped %s: %s\n", formatRequestCount(skipped[reason]), reason)
 	}
 	for i := range policies {
-		policies[i].write(&b)
+		policies[i].writeYAML(&b)
 	}
 	_, err := io.WriteString(w, b.String())
 	return err
@@ -49,14 +49,14 @@ func sortedByCount(m map[string]int) []string {
 	return out
 }
 
-func requests(n int) string {
+func formatRequestCount(n int) string {
 	if n == 1 {
 		return "1 request"
 	}
 	return fmt.Sprintf("%d requests", n)
 }
 
-func clients(n int) string {
+func formatClientCount(n int) string {
 	switch n {
 	case 0:
 		return "unidentified clients"
@@ -67,33 +67,33 @@ func clients(n int) string {
 }
 
 // rareShown is how much of what is left out is named.
-const rareShown = 20
+const maxRareListed = 20
 
-func (p *Policy) write(b *strings.Builder) {
-	if p.Waypoint != "" {
+func (p *Policy) writeYAML(b *strings.Builder) {
+	if p.WaypointIdentity != "" {
 		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
 			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n", p.For)
 	} else {
-		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", requests(p.Requests), p.For)
+		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", formatRequestCount(p.RequestCount), p.For)
 	}
-	if p.PodsOpen {
+	if p.PodsUnprotected {
 		b.WriteString("# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
 	}
 	for i, e := range p.RareAllowed {
 		if i == 0 {
 			b.WriteString("# These requests are allowed but rare. Check that they are legitimate:\n")
 		}
-		fmt.Fprintf(b, "#   %s: %s\n", requests(e.Requests), e)
+		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)
 	}
-	for i, e := range p.Rare {
+	for i, e := range p.RareOmitted {
 		if i == 0 {
 			b.WriteString("# Omitted because they are too rare:\n")
 		}
-		if i == rareShown {
-			fmt.Fprintf(b, "#   and %d more\n", len(p.Rare)-i)
+		if i == maxRareListed {
+			fmt.Fprintf(b, "#   and %d more\n", len(p.RareOmitted)-i)
 			break
 		}
-		fmt.Fprintf(b, "#   %s: %s\n", requests(e.Requests), e)
+		fmt.Fprintf(b, "#   %s: %s\n", formatRequestCount(e.Count), e)
 	}
 	fmt.Fprintf(b, `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
@@ -101,21 +101,21 @@ metadata:
   name: %s
   namespace: %s
 %sspec:
-`, scalar(p.Name), scalar(p.Service.Namespace), p.annotations())
-	if p.Ztunnel && p.Waypoint == "" {
+`, yamlScalar(p.Name), yamlScalar(p.Service.Namespace), p.annotationsYAML())
+	if p.EnforcedByZtunnel && p.WaypointIdentity == "" {
 		b.WriteString("  # The Service has no waypoint and ztunnel cannot inspect HTTP, so these clients may send " +
 			"any request.\n")
 	}
 	if len(p.Selector) > 0 {
 		b.WriteString("  selector:\n    matchLabels:\n")
 		for _, name := range slices.Sorted(maps.Keys(p.Selector)) {
-			fmt.Fprintf(b, "      %s: %s\n", scalar(name), scalar(p.Selector[name]))
+			fmt.Fprintf(b, "      %s: %s\n", yamlScalar(name), yamlScalar(p.Selector[name]))
 		}
-	} else if p.Pods {
+	} else if p.SelectsPods {
 		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
-			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n", scalar(p.Service.Name))
+			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n", yamlScalar(p.Service.Name))
 	} else {
-		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind, scalar(p.Service.Group), scalar(p.Service.Name))
+		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind, yamlScalar(p.Service.Group), yamlScalar(p.Service.Name))
 	}
 	if len(p.Rules) == 0 {
 		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
@@ -123,19 +123,19 @@ metadata:
 	}
 	b.WriteString("  rules:\n")
 	for i, r := range p.Rules {
-		if i == 0 && p.Waypoint != "" {
+		if i == 0 && p.WaypointIdentity != "" {
 			b.WriteString("  # The waypoint\n")
 		} else {
-			fmt.Fprintf(b, "  # %s from %s\n", requests(r.Requests), clients(len(r.Principals)))
+			fmt.Fprintf(b, "  # %s from %s\n", formatRequestCount(r.RequestCount), formatClientCount(len(r.Principals)))
 		}
-		r.write(b)
+		r.writeYAML(b)
 	}
 }
 
 // annotations returns the policy's annotations as YAML. Exceptions to a wildcard
 // disable the path-bypass lint rule: they may be bypassed, but removing them would
 // allow more.
-func (p *Policy) annotations() string {
+func (p *Policy) annotationsYAML() string {
 	var text string
 	if p.DryRun {
 		text += "    " + istio.DryRun + ": \"true\"\n"
@@ -147,7 +147,7 @@ func (p *Policy) annotations() string {
 		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths excludes paths that the log shows "+
 			"only for other clients")
 	}
-	if p.Waypoint != "" && len(p.Rules) > 1 {
+	if p.WaypointIdentity != "" && len(p.Rules) > 1 {
 		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
 	}
 	if len(rules) > 0 {
@@ -159,7 +159,7 @@ func (p *Policy) annotations() string {
 	return "  annotations:\n" + text
 }
 
-func (e Evidence) String() string {
+func (e ObservedRequest) String() string {
 	s := e.Method + " " + e.Path
 	if e.Path == "" {
 		s = "a call"
@@ -175,12 +175,12 @@ func (e Evidence) String() string {
 	return s
 }
 
-func (r *Rule) write(b *strings.Builder) {
+func (r *Rule) writeYAML(b *strings.Builder) {
 	start := "  - "
 	if len(r.Principals) > 0 {
 		b.WriteString("  - from:\n    - source:\n        principals:\n")
 		for _, p := range r.Principals {
-			fmt.Fprintf(b, "        - %s\n", scalar(p))
+			fmt.Fprintf(b, "        - %s\n", yamlScalar(p))
 		}
 		start = "    "
 	}
@@ -189,9 +189,9 @@ func (r *Rule) write(b *strings.Builder) {
 	}
 	fmt.Fprintf(b, "%sto:\n", start)
 	for _, op := range r.Operations {
-		fmt.Fprintf(b, "    - operation: # %s\n", requests(op.Requests))
+		fmt.Fprintf(b, "    - operation: # %s\n", formatRequestCount(op.RequestCount))
 		if len(op.Methods) > 0 {
-			fmt.Fprintf(b, "        methods: [%s]\n", strings.Join(scalars(op.Methods), ", "))
+			fmt.Fprintf(b, "        methods: [%s]\n", strings.Join(yamlScalars(op.Methods), ", "))
 		}
 		for _, l := range []struct {
 			name   string
@@ -199,7 +199,7 @@ func (r *Rule) write(b *strings.Builder) {
 		}{{"paths", op.Paths}, {"notPaths", op.NotPaths}, {"ports", op.Ports}} {
 			if len(l.values) > 0 {
 				fmt.Fprintf(b, "        %s:\n", l.name)
-				for _, v := range scalars(l.values) {
+				for _, v := range yamlScalars(l.values) {
 					fmt.Fprintf(b, "        - %s\n", v)
 				}
 			}
@@ -207,16 +207,16 @@ func (r *Rule) write(b *strings.Builder) {
 	}
 }
 
-func scalars(all []string) []string {
+func yamlScalars(all []string) []string {
 	out := make([]string, len(all))
 	for i, s := range all {
-		out[i] = scalar(s)
+		out[i] = yamlScalar(s)
 	}
 	return out
 }
 
 // scalar writes a string so that YAML reads it back: as it is if it is plain, else as JSON does.
-func scalar(s string) string {
+func yamlScalar(s string) string {
 	plain := s != "" && (s[0] == '/' || s[0] >= 'a' && s[0] <= 'z' || s[0] >= 'A' && s[0] <= 'Z')
 	for _, c := range s {
 		plain = plain && (c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("/-._~", c))

@@ -9,7 +9,7 @@ import (
 )
 
 // BenchmarkThousand makes the requests of a thousand policies.
-func BenchmarkThousand(b *testing.B) {
+func BenchmarkGenerateThousandPolicies(b *testing.B) {
 	var specs []string
 	for i := range 1000 {
 		action := "ALLOW"
@@ -18,8 +18,8 @@ func BenchmarkThousand(b *testing.B) {
 		}
 		specs = append(specs, fmt.Sprintf(`{action: %s, rules: [{from: [{source: {principals: [cluster.local/ns/n%d/sa/a%d]}}], to: [{operation: {methods: [GET], paths: ["/p%d/*", /q%d]}}]}]}`, action, i%50, i, i, i))
 	}
-	p := policies(b, specs...)
+	p := parsePolicies(b, specs...)
 	for b.Loop() {
-		b.Log(of(b, p, witness.Options{Paths: pathnorm.Base}).Coverage)
+		b.Log(mustGenerate(b, p, witness.Options{PathOptions: pathnorm.Base}).Coverage)
 	}
 }

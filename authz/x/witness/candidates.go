@@ -11,100 +11,100 @@ import (
 
 // Values that no policy is likely to name.
 const (
-	elsewhere = "elsewhere"
-	somebody  = "somebody"
-	other     = "other"
+	unrelatedName    = "elsewhere"
+	unrelatedAccount = "somebody"
+	unrelatedValue   = "other"
 )
 
 // candidates are the values of a dimension that the constants of some tests suggest, the plainest first. The tests may be of
 // several dimensions; those of others are passed over.
-func candidates(d dnf.Dimension, tests []dnf.Test, trustDomain string, issuers []string) []value {
-	var own []dnf.Test
+func candidateValues(d dnf.Dimension, tests []dnf.Constraint, trustDomain string, issuers []string) []candidate {
+	var own []dnf.Constraint
 	for _, t := range tests {
 		if t.Dimension == d {
 			own = append(own, t)
 		}
 	}
-	var out []value
+	var out []candidate
 	switch d.Kind {
 	case dnf.Source:
-		out = sources(own, trustDomain)
+		out = identityCandidates(own, trustDomain)
 	case dnf.Method:
-		out = append(texts("GET", "POST"), patterns(own, nil)...)
+		out = append(stringCandidates("GET", "POST"), patternCandidates(own, nil)...)
 	case dnf.Host:
-		out = patterns(own, hostForms)
-		out = append(out, texts(elsewhere+".example")...)
+		out = patternCandidates(own, hostVariants)
+		out = append(out, stringCandidates(unrelatedName+".example")...)
 	case dnf.Path:
-		out = patterns(own, pathForms)
-		out = append(out, texts("/", "/"+elsewhere)...)
-		out = slices.DeleteFunc(out, func(v value) bool { return !strings.HasPrefix(v.text, "/") }) // no client sends such
+		out = patternCandidates(own, pathVariants)
+		out = append(out, stringCandidates("/", "/"+unrelatedName)...)
+		out = slices.DeleteFunc(out, func(v candidate) bool { return !strings.HasPrefix(v.text, "/") }) // no client sends such
 	case dnf.Port:
-		out = ports(own)
+		out = portCandidates(own)
 	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
-		out = addresses(own)
+		out = addressCandidates(own)
 	case dnf.Token:
-		out = tokens(own, issuers)
+		out = tokenCandidates(own, issuers)
 	case dnf.Claim, dnf.Metadata:
-		for _, v := range patterns(own, nil) {
+		for _, v := range patternCandidates(own, nil) {
 			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") { // of metadata: an element of a list
 				v.text = strings.Trim(v.text, "[]")
 			}
-			out = append(out, v, value{any: []any{v.text}}, value{any: []any{other, v.text}})
+			out = append(out, v, candidate{structured: []any{v.text}}, candidate{structured: []any{unrelatedValue, v.text}})
 		}
-		out = append(out, value{text: other}, value{absent: true})
+		out = append(out, candidate{text: unrelatedValue}, candidate{absent: true})
 	default:
-		out = append(patterns(own, nil), value{text: other}, value{absent: true})
+		out = append(patternCandidates(own, nil), candidate{text: unrelatedValue}, candidate{absent: true})
 	}
-	return unique(out)
+	return dedupeCandidates(out)
 }
 
 // constants of tests, the positive ones first.
-func constants(tests []dnf.Test) []string {
+func constraintValues(tests []dnf.Constraint) []string {
 	var out []string
 	for _, t := range tests {
 		out = append(out, t.Values...)
 	}
 	for _, t := range tests {
-		out = append(out, t.Not...)
+		out = append(out, t.NotValues...)
 	}
 	return out
 }
 
 // patterns fills in the wildcards of constants and steps over their edges. The plain instances of all come before the forms
 // of any. forms adds what the kind of text allows.
-func patterns(tests []dnf.Test, forms func(string) []string) []value {
-	all := constants(tests)
+func patternCandidates(tests []dnf.Constraint, forms func(string) []string) []candidate {
+	all := constraintValues(tests)
 	var plain, edges []string
 	for _, c := range all {
-		plain = append(plain, instances(c)...)
+		plain = append(plain, matchingStrings(c)...)
 	}
 	// What begins as one test says and ends as another.
-	prefixes, suffixes := ends(all)
+	prefixes, suffixes := prefixesAndSuffixes(all)
 	for _, a := range prefixes {
 		for _, b := range suffixes {
 			plain = append(plain, a+b, a+"x"+b)
 		}
 	}
 	for _, p := range plain {
-		edges = append(edges, around(p)...)
+		edges = append(edges, nearMisses(p)...)
 		if forms != nil {
 			edges = append(edges, forms(p)...)
 		}
 	}
-	return texts(append(plain, edges...)...)
+	return stringCandidates(append(plain, edges...)...)
 }
 
 // maxEnds bounds the prefixes and suffixes that are put together.
-const maxEnds = 20
+const maxAffixes = 20
 
 // ends are the texts of prefixes and of suffixes among constants.
-func ends(constants []string) (prefixes, suffixes []string) {
+func prefixesAndSuffixes(constants []string) (prefixes, suffixes []string) {
 	for _, c := range constants {
 		switch {
 		case c == "*":
-		case strings.HasSuffix(c, "*") && len(prefixes) < maxEnds:
+		case strings.HasSuffix(c, "*") && len(prefixes) < maxAffixes:
 			prefixes = append(prefixes, c[:len(c)-1])
-		case strings.HasPrefix(c, "*") && len(suffixes) < maxEnds:
+		case strings.HasPrefix(c, "*") && len(suffixes) < maxAffixes:
 			suffixes = append(suffixes, c[1:])
 		}
 	}
@@ -112,7 +112,7 @@ func ends(constants []string) (prefixes, suffixes []string) {
 }
 
 // instances are strings that a constant of the API matches.
-func instances(c string) []string {
+func matchingStrings(c string) []string {
 	switch {
 	case strings.Contains(c, "{*}") || strings.Contains(c, "{**}"):
 		fill := func(one, many string) string { return strings.NewReplacer("{*}", one, "{**}", many).Replace(c) }
@@ -130,7 +130,7 @@ func instances(c string) []string {
 }
 
 // around is one character more and less, and the other case.
-func around(s string) []string {
+func nearMisses(s string) []string {
 	if s == "" {
 		return nil
 	}
@@ -145,7 +145,7 @@ func around(s string) []string {
 }
 
 // hostForms are other names of the same host.
-func hostForms(h string) []string {
+func hostVariants(h string) []string {
 	name, port, hasPort := strings.Cut(h, ":")
 	if hasPort {
 		return []string{name, name + ".:" + port}
@@ -154,7 +154,7 @@ func hostForms(h string) []string {
 }
 
 // pathForms are paths that some server takes for the same, or for one below.
-func pathForms(p string) []string {
+func pathVariants(p string) []string {
 	if !strings.HasPrefix(p, "/") {
 		return []string{"/" + p}
 	}
@@ -163,39 +163,39 @@ func pathForms(p string) []string {
 		"/%2f" + p[1:], "/x/..%2f" + p[1:], "/;" + p, p + ";v=1", p + "/..", p + "/..%2fx", "//x/.." + p,
 	}
 	if i := len(p) - 1; i > 0 {
-		out = append(out, p[:i]+"%"+hex(p[i]), p[:i]+"%25"+hex(p[i]))
+		out = append(out, p[:i]+"%"+upperHex(p[i]), p[:i]+"%25"+upperHex(p[i]))
 	}
 	return out
 }
 
-func hex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
+func upperHex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func ports(tests []dnf.Test) []value {
-	var out []value
-	for _, c := range constants(tests) {
+func portCandidates(tests []dnf.Constraint) []candidate {
+	var out []candidate
+	for _, c := range constraintValues(tests) {
 		n, err := strconv.Atoi(c)
 		if err != nil {
 			continue
 		}
-		out = append(out, texts(c)...)
+		out = append(out, stringCandidates(c)...)
 		for _, near := range []int{n - 1, n + 1} {
 			if near > 0 && near < 1<<16 {
-				out = append(out, texts(strconv.Itoa(near))...)
+				out = append(out, stringCandidates(strconv.Itoa(near))...)
 			}
 		}
 	}
-	return append(out, texts("80", "8080", "9")...)
+	return append(out, stringCandidates("80", "8080", "9")...)
 }
 
 // addresses are the first and the last of each range and their neighbours outside.
-func addresses(tests []dnf.Test) []value {
-	var out []value
+func addressCandidates(tests []dnf.Constraint) []candidate {
+	var out []candidate
 	add := func(a netip.Addr) {
 		if a.IsValid() {
-			out = append(out, texts(a.String())...)
+			out = append(out, stringCandidates(a.String())...)
 		}
 	}
-	for _, c := range constants(tests) {
+	for _, c := range constraintValues(tests) {
 		p, err := netip.ParsePrefix(c)
 		if err != nil {
 			a, err := netip.ParseAddr(c)
@@ -205,17 +205,17 @@ func addresses(tests []dnf.Test) []value {
 			p = netip.PrefixFrom(a, a.BitLen())
 		}
 		first := p.Masked().Addr()
-		last := lastOf(p)
+		last := lastAddr(p)
 		add(first)
 		add(last)
 		add(first.Prev())
 		add(last.Next())
 	}
 	// TEST-NET-3 and the documentation range of IPv6 stand for the rest of the world.
-	return append(out, texts("203.0.113.7", "2001:db8:ffff::7")...)
+	return append(out, stringCandidates("203.0.113.7", "2001:db8:ffff::7")...)
 }
 
-func lastOf(p netip.Prefix) netip.Addr {
+func lastAddr(p netip.Prefix) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	for i := p.Bits(); i < len(b)*8; i++ {
 		b[i/8] |= 0x80 >> (i % 8)

@@ -16,30 +16,30 @@ func (i identity) String() string {
 
 // maxParts bounds the trust domains, namespaces and accounts that are combined freely: more of them make alternatives of
 // their own, each with its constants.
-const maxParts = 6
+const maxIdentityParts = 6
 
 // sources are identities: the principals named, their edges, and every combination of the trust domains, namespaces and
 // accounts named.
-func sources(tests []dnf.Test, trustDomain string) []value {
+func identityCandidates(tests []dnf.Constraint, trustDomain string) []candidate {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
-		if s != "" && !strings.Contains(s, "/") && len(*list) < maxParts && !slices.Contains(*list, s) {
+		if s != "" && !strings.Contains(s, "/") && len(*list) < maxIdentityParts && !slices.Contains(*list, s) {
 			*list = append(*list, s)
 		}
 	}
-	for _, c := range labelled(tests) {
+	for _, c := range namedValues(tests) {
 		switch c.name {
 		case "principals", "source.principal":
-			for _, p := range principals(c.value, trustDomain) {
+			for _, p := range matchingPrincipals(c.value, trustDomain) {
 				exact = append(exact, p)
-				if id, ok := parse(p); ok {
+				if id, ok := parseIdentity(p); ok {
 					add(&domains, id.trustDomain)
 					add(&namespaces, id.namespace)
 					add(&accounts, id.account)
 				}
 			}
 		case "namespaces", "source.namespace":
-			for _, n := range instances(c.value) {
+			for _, n := range matchingStrings(c.value) {
 				add(&namespaces, n)
 			}
 		case "serviceAccounts", "source.serviceAccount":
@@ -50,38 +50,38 @@ func sources(tests []dnf.Test, trustDomain string) []value {
 			add(&namespaces, ns)
 			add(&accounts, sa)
 		case "trustDomains", "source.trustDomain":
-			for _, d := range instances(strings.ReplaceAll(c.value, "*", "x")) {
+			for _, d := range matchingStrings(strings.ReplaceAll(c.value, "*", "x")) {
 				add(&domains, d)
 			}
 		}
 	}
 	add(&domains, trustDomain)
-	namespaces = append(namespaces, elsewhere)
-	accounts = append(accounts, somebody)
-	out := texts(exact...)
+	namespaces = append(namespaces, unrelatedName)
+	accounts = append(accounts, unrelatedAccount)
+	out := stringCandidates(exact...)
 	for _, d := range domains {
 		for _, n := range namespaces {
 			for _, a := range accounts {
-				out = append(out, texts(identity{d, n, a}.String())...)
+				out = append(out, stringCandidates(identity{d, n, a}.String())...)
 			}
 		}
 	}
 	for _, p := range exact {
-		if id, ok := parse(p); ok {
-			id.trustDomain = other + ".example"
-			out = append(out, texts(id.String())...)
+		if id, ok := parseIdentity(p); ok {
+			id.trustDomain = unrelatedValue + ".example"
+			out = append(out, stringCandidates(id.String())...)
 		}
-		out = append(out, texts(around(p)...)...)
+		out = append(out, stringCandidates(nearMisses(p)...)...)
 	}
 	for _, n := range namespaces {
-		out = append(out, texts(identity{trustDomain, n + "x", somebody}.String(), identity{trustDomain, "x" + n, somebody}.String())...)
+		out = append(out, stringCandidates(identity{trustDomain, n + "x", unrelatedAccount}.String(), identity{trustDomain, "x" + n, unrelatedAccount}.String())...)
 	}
-	out = append(out, texts(identity{other + ".example", elsewhere, somebody}.String())...)
-	return append(out, value{absent: true}) // no identity
+	out = append(out, stringCandidates(identity{unrelatedValue + ".example", unrelatedName, unrelatedAccount}.String())...)
+	return append(out, candidate{absent: true}) // no identity
 }
 
 // labelled are constants with the name of the test that they are of, the positive ones first.
-func labelled(tests []dnf.Test) []struct{ name, value string } {
+func namedValues(tests []dnf.Constraint) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range tests {
 		for _, v := range t.Values {
@@ -89,7 +89,7 @@ func labelled(tests []dnf.Test) []struct{ name, value string } {
 		}
 	}
 	for _, t := range tests {
-		for _, v := range t.Not {
+		for _, v := range t.NotValues {
 			out = append(out, struct{ name, value string }{t.Name, v})
 		}
 	}
@@ -97,22 +97,22 @@ func labelled(tests []dnf.Test) []struct{ name, value string } {
 }
 
 // principals are whole identities that a principal of the API matches.
-func principals(c, trustDomain string) []string {
+func matchingPrincipals(c, trustDomain string) []string {
 	switch {
 	case c == "*":
-		return []string{identity{trustDomain, elsewhere, somebody}.String()}
+		return []string{identity{trustDomain, unrelatedName, unrelatedAccount}.String()}
 	case strings.HasPrefix(c, "*"):
 		rest := strings.TrimPrefix(c[1:], "/")
-		for _, head := range []string{"", trustDomain + "/", trustDomain + "/ns/" + elsewhere + "/", trustDomain + "/ns/" + elsewhere + "/sa/"} {
-			if _, ok := parse(head + rest); ok {
+		for _, head := range []string{"", trustDomain + "/", trustDomain + "/ns/" + unrelatedName + "/", trustDomain + "/ns/" + unrelatedName + "/sa/"} {
+			if _, ok := parseIdentity(head + rest); ok {
 				return []string{head + rest}
 			}
 		}
 		return []string{trustDomain + c[1:]}
 	case strings.HasSuffix(c, "*"):
 		head := c[:len(c)-1]
-		for _, tail := range []string{"", "x", "/sa/" + somebody, "sa/" + somebody, somebody, "/ns/" + elsewhere + "/sa/" + somebody, "ns/" + elsewhere + "/sa/" + somebody, elsewhere + "/sa/" + somebody} {
-			if _, ok := parse(head + tail); ok {
+		for _, tail := range []string{"", "x", "/sa/" + unrelatedAccount, "sa/" + unrelatedAccount, unrelatedAccount, "/ns/" + unrelatedName + "/sa/" + unrelatedAccount, "ns/" + unrelatedName + "/sa/" + unrelatedAccount, unrelatedName + "/sa/" + unrelatedAccount} {
+			if _, ok := parseIdentity(head + tail); ok {
 				return []string{head + tail}
 			}
 		}
@@ -121,7 +121,7 @@ func principals(c, trustDomain string) []string {
 	return []string{c}
 }
 
-func parse(s string) (identity, bool) {
+func parseIdentity(s string) (identity, bool) {
 	parts := strings.Split(s, "/")
 	if len(parts) != 5 || parts[1] != "ns" || parts[3] != "sa" || slices.Contains(parts, "") {
 		return identity{}, false
@@ -130,23 +130,23 @@ func parse(s string) (identity, bool) {
 }
 
 // tokens are issuers and subjects: those named, each with another of the other, and no token.
-func tokens(tests []dnf.Test, known []string) []value {
+func tokenCandidates(tests []dnf.Constraint, known []string) []candidate {
 	issuers, subjects := slices.Clone(known), []string(nil)
-	var out []value
+	var out []candidate
 	add := func(list *[]string, more ...string) {
 		for _, s := range more {
-			if len(*list) < maxParts && !slices.Contains(*list, s) {
+			if len(*list) < maxIdentityParts && !slices.Contains(*list, s) {
 				*list = append(*list, s)
 			}
 		}
 	}
-	token := func(issuer, subject string) { out = append(out, value{token: token{issuer, subject}}) }
-	for _, c := range labelled(tests) {
+	token := func(issuer, subject string) { out = append(out, candidate{token: tokenIdentity{issuer, subject}}) }
+	for _, c := range namedValues(tests) {
 		switch {
 		case strings.HasPrefix(c.name, "request.auth.claims[iss"):
-			add(&issuers, instances(c.value)...)
+			add(&issuers, matchingStrings(c.value)...)
 		case strings.HasPrefix(c.name, "request.auth.claims[sub"):
-			add(&subjects, instances(c.value)...)
+			add(&subjects, matchingStrings(c.value)...)
 		default:
 			i := strings.LastIndexByte(c.value, '/')
 			issuer, subject := c.value, "*"
@@ -155,21 +155,21 @@ func tokens(tests []dnf.Test, known []string) []value {
 			} else if c.value != "*" && strings.HasPrefix(c.value, "*") {
 				issuer, subject = "*", c.value
 			}
-			for _, iss := range instances(issuer) {
-				for _, sub := range instances(subject) {
+			for _, iss := range matchingStrings(issuer) {
+				for _, sub := range matchingStrings(subject) {
 					token(iss, sub)
 				}
 				add(&issuers, iss)
 			}
-			add(&subjects, instances(subject)...)
+			add(&subjects, matchingStrings(subject)...)
 		}
 	}
-	add(&issuers, "https://"+other+".example")
-	add(&subjects, somebody)
+	add(&issuers, "https://"+unrelatedValue+".example")
+	add(&subjects, unrelatedAccount)
 	for _, iss := range issuers {
 		for _, sub := range subjects {
 			token(iss, sub)
 		}
 	}
-	return append(out, value{absent: true})
+	return append(out, candidate{absent: true})
 }

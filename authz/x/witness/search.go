@@ -14,42 +14,42 @@ import (
 
 // search is one run of Of.
 type search struct {
-	options  Options
-	all      []*part
-	defaults query.Query
+	options      Options
+	alternatives []*compiledAlternative
+	defaults     query.Query
 	// dimensions that any alternative asks about, with all of their constants.
-	dimensions []dnf.Dimension
-	tests      map[dnf.Dimension][]dnf.Test
+	dimensions  []dnf.Dimension
+	constraints map[dnf.Dimension][]dnf.Constraint
 
-	found Found
-	seen  map[string]bool
-	added int // queries, those that were known among them
-	asked int // how often an alternative was asked whether it matches
+	result          Result
+	seenQueries     map[string]bool
+	attemptCount    int // queries, those that were known among them
+	matchCheckCount int // how often an alternative was asked whether it matches
 }
 
 // maxAgain times the limit is how many queries are looked at: combinations of many alternatives give the same ones over and over.
-const maxAgain = 3
+const maxAttemptsFactor = 3
 
 // part is an alternative, ready to be asked.
-type part struct {
+type compiledAlternative struct {
 	dnf.Alternative
-	matcher dnf.Matcher
-	axes    []*axis
+	matcher             dnf.Matcher
+	matchersByDimension []*dimensionMatcher
 }
 
 // axis is what an alternative asks about one dimension.
-type axis struct {
-	dimension dnf.Dimension
-	matcher   dnf.Matcher
-	clauses   []dnf.Matcher   // one for each list of values or of values that must not be
-	values    []value         // that its constants suggest
-	good      []value         // those that pass
-	constants int             // how many it names
-	passed    map[string]bool // by the id of a value: whether it passes
+type dimensionMatcher struct {
+	dimension     dnf.Dimension
+	matcher       dnf.Matcher
+	clauses       []dnf.Matcher   // one for each list of values or of values that must not be
+	candidates    []candidate     // that its constants suggest
+	accepted      []candidate     // those that pass
+	constantCount int             // how many it names
+	acceptCache   map[string]bool // by the id of a value: whether it passes
 }
 
 func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
-	s := &search{options: o, seen: map[string]bool{}, tests: map[dnf.Dimension][]dnf.Test{}}
+	s := &search{options: o, seenQueries: map[string]bool{}, constraints: map[dnf.Dimension][]dnf.Constraint{}}
 	known := map[string]bool{}
 	for _, a := range alternatives {
 		if key := a.Key(); known[key] { // the same in both of two sets
@@ -57,25 +57,25 @@ func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 		} else {
 			known[key] = true
 		}
-		s.found.Coverage.Alternatives++
-		usable, ok := s.usable(&a)
+		s.result.Coverage.Alternatives++
+		usable, ok := s.applicableConstraints(&a)
 		if !ok {
-			s.found.Coverage.Unmatched = append(s.found.Coverage.Unmatched, a.Where())
+			s.result.Coverage.Unmatched = append(s.result.Coverage.Unmatched, a.Location())
 			continue
 		}
-		a.Tests = usable
+		a.Constraints = usable
 		for _, t := range usable {
-			if s.tests[t.Dimension] == nil {
+			if s.constraints[t.Dimension] == nil {
 				s.dimensions = append(s.dimensions, t.Dimension)
 			}
-			s.tests[t.Dimension] = append(s.tests[t.Dimension], t)
+			s.constraints[t.Dimension] = append(s.constraints[t.Dimension], t)
 		}
-		s.all = append(s.all, &part{Alternative: a})
+		s.alternatives = append(s.alternatives, &compiledAlternative{Alternative: a})
 	}
 	s.setDefaults()
-	for _, p := range s.all {
+	for _, p := range s.alternatives {
 		if err := s.compile(p); err != nil {
-			return nil, fmt.Errorf("%s: %w", p.Where(), err)
+			return nil, fmt.Errorf("%s: %w", p.Location(), err)
 		}
 	}
 	return s, nil
@@ -83,13 +83,13 @@ func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
 
 // usable are the tests that count on the target: on a TCP port an ALLOW rule with HTTP attributes is no rule, and others lose
 // those attributes.
-func (s *search) usable(a *dnf.Alternative) ([]dnf.Test, bool) {
+func (s *search) applicableConstraints(a *dnf.Alternative) ([]dnf.Constraint, bool) {
 	if !s.options.Target.TCP {
-		return a.Tests, true
+		return a.Constraints, true
 	}
-	var out []dnf.Test
-	for _, t := range a.Tests {
-		if !t.HTTP {
+	var out []dnf.Constraint
+	for _, t := range a.Constraints {
+		if !t.HTTPOnly {
 			out = append(out, t)
 		} else if a.Action() == securityv1beta1.AuthorizationPolicy_ALLOW {
 			return nil, false
@@ -120,136 +120,136 @@ func (s *search) setDefaults() {
 	for _, d := range s.dimensions {
 		switch {
 		case d.Kind == dnf.Source && q.Source == "":
-			q.Source = identity{s.trustDomain(), elsewhere, somebody}.String()
+			q.Source = identity{s.trustDomain(), unrelatedName, unrelatedAccount}.String()
 		case d.Kind == dnf.Host && q.Host == "":
-			q.Host = elsewhere + ".example"
+			q.Host = unrelatedName + ".example"
 		case d.Kind == dnf.Port && q.Port == 0:
 			if q.Port = 80; len(s.options.Ports) > 0 {
 				q.Port = s.options.Ports[0]
 			}
 		case d.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), d.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
 			d.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
-			put(&q, d, texts("203.0.113.7")[0])
+			setDimension(&q, d, stringCandidates("203.0.113.7")[0])
 		}
 	}
 	s.defaults = q
 }
 
-func (s *search) compile(p *part) error {
+func (s *search) compile(p *compiledAlternative) error {
 	target := s.options.Target
-	namespace := p.Object().Namespace
+	namespace := p.Policy().Namespace
 	var err error
-	if p.matcher, err = dnf.Compile(p.Tests, namespace, target); err != nil {
+	if p.matcher, err = dnf.Compile(p.Constraints, namespace, target); err != nil {
 		return err
 	}
 	for _, d := range p.Dimensions() {
-		x := &axis{dimension: d, passed: map[string]bool{}}
-		var own, clauses []dnf.Test
-		for _, t := range p.Tests {
+		x := &dimensionMatcher{dimension: d, acceptCache: map[string]bool{}}
+		var own, clauses []dnf.Constraint
+		for _, t := range p.Constraints {
 			if t.Dimension != d {
 				continue
 			}
 			own = append(own, t)
-			x.constants += len(t.Values)
+			x.constantCount += len(t.Values)
 			if len(t.Values) > 0 {
 				only := t
-				only.Not = nil
+				only.NotValues = nil
 				clauses = append(clauses, only)
 			}
-			if len(t.Not) > 0 {
+			if len(t.NotValues) > 0 {
 				only := t
 				only.Values = nil
 				clauses = append(clauses, only)
 			}
 		}
-		s.found.Coverage.Clauses += len(clauses)
+		s.result.Coverage.Clauses += len(clauses)
 		if x.matcher, err = dnf.Compile(own, namespace, target); err != nil {
 			return err
 		}
 		for _, c := range clauses {
 			m := x.matcher
 			if len(clauses) > 1 {
-				if m, err = dnf.Compile([]dnf.Test{c}, namespace, target); err != nil {
+				if m, err = dnf.Compile([]dnf.Constraint{c}, namespace, target); err != nil {
 					return err
 				}
 			}
 			x.clauses = append(x.clauses, m)
 		}
-		x.values = s.candidates(d, own)
-		for _, v := range x.values {
+		x.candidates = s.candidates(d, own)
+		for _, v := range x.candidates {
 			if s.accepts(x, v) {
-				x.good = append(x.good, v)
+				x.accepted = append(x.accepted, v)
 			}
 		}
-		p.axes = append(p.axes, x)
+		p.matchersByDimension = append(p.matchersByDimension, x)
 	}
 	return nil
 }
 
 // candidates are those that the options leave.
-func (s *search) candidates(d dnf.Dimension, tests []dnf.Test) []value {
+func (s *search) candidates(d dnf.Dimension, tests []dnf.Constraint) []candidate {
 	if d.Kind == dnf.Port && s.options.Ports != nil {
-		var out []value
+		var out []candidate
 		for _, p := range s.options.Ports {
-			out = append(out, texts(strconv.Itoa(int(p)))...)
+			out = append(out, stringCandidates(strconv.Itoa(int(p)))...)
 		}
-		return unique(out)
+		return dedupeCandidates(out)
 	}
-	values := candidates(d, tests, s.trustDomain(), s.options.Issuers)
+	values := candidateValues(d, tests, s.trustDomain(), s.options.Issuers)
 	if d.Kind != dnf.Token || s.options.Issuers == nil {
 		return values
 	}
-	return slices.DeleteFunc(values, func(v value) bool { return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer) })
+	return slices.DeleteFunc(values, func(v candidate) bool { return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer) })
 }
 
 // passes reports whether a value of one dimension passes a matcher that asks about this dimension alone.
-func (s *search) passes(m dnf.Matcher, d dnf.Dimension, v value) bool {
+func (s *search) valueMatches(m dnf.Matcher, d dnf.Dimension, v candidate) bool {
 	q := s.defaults
-	put(&q, d, v)
+	setDimension(&q, d, v)
 	return s.matches(m, &q)
 }
 
 // accepts reports whether a value passes all of an axis.
-func (s *search) accepts(x *axis, v value) bool {
-	ok, known := x.passed[v.id]
+func (s *search) accepts(x *dimensionMatcher, v candidate) bool {
+	ok, known := x.acceptCache[v.id]
 	if !known {
-		ok = s.passes(x.matcher, x.dimension, v)
-		x.passed[v.id] = ok
+		ok = s.valueMatches(x.matcher, x.dimension, v)
+		x.acceptCache[v.id] = ok
 	}
 	return ok
 }
 
 func (s *search) matches(m dnf.Matcher, q *query.Query) bool {
-	r, err := q.Request(s.options.Paths)
+	r, err := q.Request(s.options.PathOptions)
 	return err == nil && m.Match(r)
 }
 
 // axis returns what a part asks about a dimension, nil for nothing.
-func (p *part) axis(d dnf.Dimension) *axis {
-	i := slices.IndexFunc(p.axes, func(x *axis) bool { return x.dimension == d })
+func (p *compiledAlternative) matcherFor(d dnf.Dimension) *dimensionMatcher {
+	i := slices.IndexFunc(p.matchersByDimension, func(x *dimensionMatcher) bool { return x.dimension == d })
 	if i < 0 {
 		return nil
 	}
-	return p.axes[i]
+	return p.matchersByDimension[i]
 }
 
 // add keeps a query unless it is known or cannot be sent, and reports whether there is room for more.
-func (s *search) add(q query.Query) bool {
-	if s.added++; len(s.found.Queries) >= s.options.Limit || s.added > maxAgain*s.options.Limit {
-		s.found.Coverage.Truncated = true
+func (s *search) addQuery(q query.Query) bool {
+	if s.attemptCount++; len(s.result.Queries) >= s.options.Limit || s.attemptCount > maxAttemptsFactor*s.options.Limit {
+		s.result.Coverage.Truncated = true
 		return false
 	}
 	if len(s.options.Issuers) > 0 && len(q.Claims) > 0 && q.Claims["iss"] == nil {
-		q.Claims = with(q.Claims, []string{"iss"}, s.options.Issuers[0], false)
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, s.options.Issuers[0], false)
 	}
 	key := strings.Join(q.Args(), "\x00")
-	if s.seen[key] {
+	if s.seenQueries[key] {
 		return true
 	}
-	s.seen[key] = true
-	if _, err := q.Request(s.options.Paths); err != nil {
+	s.seenQueries[key] = true
+	if _, err := q.Request(s.options.PathOptions); err != nil {
 		return true
 	}
-	s.found.Queries = append(s.found.Queries, q)
+	s.result.Queries = append(s.result.Queries, q)
 	return true
 }

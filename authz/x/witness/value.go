@@ -11,31 +11,31 @@ import (
 )
 
 // value is a value of one dimension. What it is depends on the dimension: text for most, a set of claims, an address.
-type value struct {
-	text   string
-	absent bool
-	any    any // of a claim or of metadata, when it is not text
-	token  token
-	id     string // equal for equal values; set by unique
+type candidate struct {
+	text       string
+	absent     bool
+	structured any // of a claim or of metadata, when it is not text
+	token      tokenIdentity
+	id         string // equal for equal values; set by unique
 }
 
 // token is the identity in a JSON web token.
-type token struct{ issuer, subject string }
+type tokenIdentity struct{ issuer, subject string }
 
-func texts(list ...string) []value {
-	var out []value
+func stringCandidates(list ...string) []candidate {
+	var out []candidate
 	for _, s := range list {
-		out = append(out, value{text: s})
+		out = append(out, candidate{text: s})
 	}
 	return out
 }
 
 // unique drops the values that are there already, and gives each its id.
-func unique(list []value) []value {
+func dedupeCandidates(list []candidate) []candidate {
 	seen := map[string]bool{}
-	var out []value
+	var out []candidate
 	for _, v := range list {
-		if v.id = fmt.Sprintf("%v %q %v %q", v.absent, v.text, v.any, v.token); !seen[v.id] {
+		if v.id = fmt.Sprintf("%v %q %v %q", v.absent, v.text, v.structured, v.token); !seen[v.id] {
 			seen[v.id] = true
 			out = append(out, v)
 		}
@@ -44,7 +44,7 @@ func unique(list []value) []value {
 }
 
 // put sets a dimension of a query. Maps are copied, so that queries share nothing that is written.
-func put(q *query.Query, d dnf.Dimension, v value) {
+func setDimension(q *query.Query, d dnf.Dimension, v candidate) {
 	switch d.Kind {
 	case dnf.Source:
 		q.Source = v.text
@@ -66,23 +66,23 @@ func put(q *query.Query, d dnf.Dimension, v value) {
 		q.RemoteIP, _ = netip.ParseAddr(v.text)
 	case dnf.DestinationIP:
 		q.DestinationIP, _ = netip.ParseAddr(v.text)
-	case dnf.Head:
+	case dnf.Header:
 		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool { return strings.EqualFold(h.Name, d.Name) })
 		if !v.absent {
 			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.text})
 		}
 	case dnf.Token:
-		q.Claims = with(q.Claims, []string{"iss"}, v.token.issuer, v.absent)
-		q.Claims = with(q.Claims, []string{"sub"}, v.token.subject, v.absent)
+		q.Claims = withNestedValue(q.Claims, []string{"iss"}, v.token.issuer, v.absent)
+		q.Claims = withNestedValue(q.Claims, []string{"sub"}, v.token.subject, v.absent)
 	case dnf.Claim:
-		q.Claims = with(q.Claims, strings.Split(d.Name, "]["), v.content(), v.absent)
+		q.Claims = withNestedValue(q.Claims, strings.Split(d.Name, "]["), v.content(), v.absent)
 	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {
 			m[k] = values
 		}
-		if m[filter] = with(m[filter], []string{key}, v.content(), v.absent); m[filter] == nil {
+		if m[filter] = withNestedValue(m[filter], []string{key}, v.content(), v.absent); m[filter] == nil {
 			delete(m, filter)
 		}
 		if q.Metadata = m; len(m) == 0 {
@@ -91,15 +91,15 @@ func put(q *query.Query, d dnf.Dimension, v value) {
 	}
 }
 
-func (v value) content() any {
-	if v.any != nil {
-		return v.any
+func (v candidate) content() any {
+	if v.structured != nil {
+		return v.structured
 	}
 	return v.text
 }
 
 // with returns a copy of nested maps in which the path leads to a value, or to nothing.
-func with(m map[string]any, path []string, v any, absent bool) map[string]any {
+func withNestedValue(m map[string]any, path []string, v any, absent bool) map[string]any {
 	out := map[string]any{}
 	for k, old := range m {
 		out[k] = old
@@ -107,7 +107,7 @@ func with(m map[string]any, path []string, v any, absent bool) map[string]any {
 	switch {
 	case len(path) > 1:
 		inner, _ := m[path[0]].(map[string]any)
-		if inner = with(inner, path[1:], v, absent); inner != nil {
+		if inner = withNestedValue(inner, path[1:], v, absent); inner != nil {
 			out[path[0]] = inner
 		} else {
 			delete(out, path[0])

@@ -34,7 +34,7 @@ type Options struct {
 	// matter: all policies given count.
 	Target istio.Target
 	// Paths is the mesh's normalisation; the zero value is NONE.
-	Paths pathnorm.Options
+	PathOptions pathnorm.Options
 	// Defaults is what a request has where no policy cares, such as the host and the port of the service. A method, a path
 	// and, where policies ask for it, an identity are made up if it has none.
 	Defaults query.Query
@@ -48,7 +48,7 @@ type Options struct {
 }
 
 // Found are requests with a measure of them.
-type Found struct {
+type Result struct {
 	Queries  []query.Query // no two are equal
 	Coverage Coverage
 }
@@ -79,15 +79,15 @@ func (c Coverage) String() string {
 }
 
 // Of makes the requests. An error is one of compiling a policy.
-func Of(policies []istio.Policy, o Options) (*Found, error) {
+func Generate(policies []istio.Policy, o Options) (*Result, error) {
 	if o.Limit == 0 {
 		o.Limit = DefaultLimit
 	}
-	s, err := newSearch(dnf.Of(policies), o)
+	s, err := newSearch(dnf.Expand(policies), o)
 	if err != nil {
 		return nil, err
 	}
-	s.run()
-	s.found.Coverage.Requests = len(s.found.Queries)
-	return &s.found, nil
+	s.generate()
+	s.result.Coverage.Requests = len(s.result.Queries)
+	return &s.result, nil
 }

@@ -16,10 +16,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
-var target = istio.Target{Objects: []istio.Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}}
+var cartTarget = istio.Target{Objects: []istio.Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}}
 
 // policies reads the specs of policies in namespace shop that target the Service cart, named by their position: p0, p1, …
-func policies(t testing.TB, specs ...string) []istio.Policy {
+func parsePolicies(t testing.TB, specs ...string) []istio.Policy {
 	t.Helper()
 	var out []istio.Policy
 	for i, text := range specs {
@@ -37,9 +37,9 @@ func policies(t testing.TB, specs ...string) []istio.Policy {
 	return out
 }
 
-func chain(t testing.TB, p []istio.Policy) authz.Chain {
+func compileChain(t testing.TB, p []istio.Policy) authz.Chain {
 	t.Helper()
-	rules, err := istio.Compile(p, target)
+	rules, err := istio.Compile(p, cartTarget)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,17 +50,17 @@ func chain(t testing.TB, p []istio.Policy) authz.Chain {
 	return c
 }
 
-func of(t testing.TB, p []istio.Policy, o witness.Options) *witness.Found {
+func mustGenerate(t testing.TB, p []istio.Policy, o witness.Options) *witness.Result {
 	t.Helper()
-	o.Target.Objects = target.Objects
-	found, err := witness.Of(p, o)
+	o.Target.Objects = cartTarget.Objects
+	found, err := witness.Generate(p, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return found
 }
 
-const everything = `
+const specWithAllFields = `
 rules:
 - from:
   - source: {principals: [cluster.local/ns/shop/sa/web, "cluster.local/ns/ops/*", "*/sa/admin"], notNamespaces: [test]}
@@ -79,15 +79,15 @@ rules:
 `
 
 // Whatever a rule asks, there is a request that matches it, and one for each clause that fails only this one.
-func TestEveryKindOfClause(t *testing.T) {
-	p := policies(t, everything)
-	found := of(t, p, witness.Options{Paths: pathnorm.Base})
+func TestEveryClauseKindIsCovered(t *testing.T) {
+	p := parsePolicies(t, specWithAllFields)
+	found := mustGenerate(t, p, witness.Options{PathOptions: pathnorm.Base})
 	c := found.Coverage
 	if c.Alternatives != 8 || c.Matched != 8 || c.Isolated != c.Clauses || c.Truncated || len(c.Unmatched) > 0 {
 		t.Errorf("%+v", c)
 	}
 	allowed := 0
-	set := chain(t, p)
+	set := compileChain(t, p)
 	for _, q := range found.Queries {
 		r, err := q.Request(pathnorm.Base)
 		if err != nil {
@@ -104,13 +104,13 @@ func TestEveryKindOfClause(t *testing.T) {
 }
 
 // A contradiction is named, and so is what a TCP port does not have.
-func TestUnmatched(t *testing.T) {
-	p := policies(t, `rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
-	if got := of(t, p, witness.Options{}).Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
+func TestUnmatchableAlternativesAreListed(t *testing.T) {
+	p := parsePolicies(t, `rules: [{to: [{operation: {methods: [GET], notMethods: ["*"]}}]}, {from: [{source: {namespaces: [a]}}]}]`)
+	if got := mustGenerate(t, p, witness.Options{}).Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
-	p = policies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
-	found := of(t, p, witness.Options{Target: istio.Target{TCP: true}})
+	p = parsePolicies(t, `rules: [{to: [{operation: {methods: [GET]}}]}, {to: [{operation: {ports: ["90"]}}]}]`)
+	found := mustGenerate(t, p, witness.Options{Target: istio.Target{TCP: true}})
 	if got := found.Coverage.Unmatched; !slices.Equal(got, []string{"shop/p0 rules[0] to[0]"}) {
 		t.Error(got)
 	}
@@ -122,21 +122,21 @@ func TestUnmatched(t *testing.T) {
 }
 
 // The requests depend on the policies only, and are bounded.
-func TestDeterministicAndBounded(t *testing.T) {
-	p := policies(t, everything, "action: DENY\n"+strings.TrimPrefix(everything, "\n"))
-	a, b := of(t, p, witness.Options{Limit: 500}), of(t, p, witness.Options{Limit: 500})
+func TestGenerateIsDeterministicAndLimited(t *testing.T) {
+	p := parsePolicies(t, specWithAllFields, "action: DENY\n"+strings.TrimPrefix(specWithAllFields, "\n"))
+	a, b := mustGenerate(t, p, witness.Options{Limit: 500}), mustGenerate(t, p, witness.Options{Limit: 500})
 	if len(a.Queries) != 500 || !a.Coverage.Truncated {
 		t.Errorf("%d %+v", len(a.Queries), a.Coverage)
 	}
 	for i := range a.Queries {
-		if a.Queries[i].Flags() != b.Queries[i].Flags() {
+		if a.Queries[i].ShellArgs() != b.Queries[i].ShellArgs() {
 			t.Fatalf("%v\n%v", a.Queries[i], b.Queries[i])
 		}
 	}
 }
 
 // Each of these changes is seen by some witness, though other policies deny and allow around it.
-func TestChangesAreSeen(t *testing.T) {
+func TestWitnessesDetectPolicyChanges(t *testing.T) {
 	around := []string{
 		`{action: DENY, rules: [{to: [{operation: {paths: ["/admin*"]}}]}, {from: [{source: {namespaces: [evil]}}], to: [{operation: {methods: [POST]}}]}]}`,
 		`{rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}], to: [{operation: {methods: [GET], paths: ["/cart/*"]}}]}]}`,
@@ -162,9 +162,9 @@ func TestChangesAreSeen(t *testing.T) {
 		{"ALLOW to DENY", `rules: [{to: [{operation: {paths: [/cart/open]}}]}]`, `{action: DENY, rules: [{to: [{operation: {paths: [/cart/open]}}]}]}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			before, after := policies(t, append(around, c.before)...), policies(t, append(around, c.after)...)
-			found := of(t, slices.Concat(before, after), witness.Options{Paths: pathnorm.Base})
-			was, is := chain(t, before), chain(t, after)
+			before, after := parsePolicies(t, append(around, c.before)...), parsePolicies(t, append(around, c.after)...)
+			found := mustGenerate(t, slices.Concat(before, after), witness.Options{PathOptions: pathnorm.Base})
+			was, is := compileChain(t, before), compileChain(t, after)
 			for _, q := range found.Queries {
 				r, err := q.Request(pathnorm.Base)
 				if err != nil {

@@ -20,11 +20,11 @@ import (
 // BenchmarkEngines asks every engine for the request that the last policy allows.
 func BenchmarkEngines(b *testing.B) {
 	for _, name := range slices.Sorted(maps.Keys(Engines)) {
-		for _, n := range Sizes {
+		for _, n := range PolicyCounts {
 			b.Run(fmt.Sprintf("engine=%s/policies=%d", name, n), func(b *testing.B) {
-				engine := made(b, name, n)
-				measure(b, func() {
-					if allowed, err := engine.Decide(Match); err != nil || !allowed {
+				engine := cachedEngine(b, name, n)
+				runMeasured(b, func() {
+					if allowed, err := engine.Decide(MatchingRequest); err != nil || !allowed {
 						b.Fatal(allowed, err)
 					}
 				})
@@ -34,32 +34,32 @@ func BenchmarkEngines(b *testing.B) {
 }
 
 // engines are those made so far: with -count each benchmark runs several times, and some take seconds to be made.
-var engines = map[string]Decider{}
+var engineCache = map[string]Decider{}
 
-func made(b *testing.B, name string, n int) Decider {
-	key := engineName(name, n)
-	if engines[key] == nil {
+func cachedEngine(b *testing.B, name string, n int) Decider {
+	key := engineBenchmarkName(name, n)
+	if engineCache[key] == nil {
 		engine, err := Engines[name](Rules(n))
 		if err != nil {
 			b.Fatal(err)
 		}
-		engines[key] = engine
+		engineCache[key] = engine
 	}
-	return engines[key]
+	return engineCache[key]
 }
 
 // exactSet is made once, too.
-var exactSet = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return Exact(10_000) })
+var cachedExactMatchRBAC = sync.OnceValues(func() (*rbacv3.RBAC, Request) { return ExactMatchRBAC(10_000) })
 
 // BenchmarkTarget is what the library has promised: see Targets.
 func BenchmarkTarget(b *testing.B) {
-	exactRules, match := exactSet()
+	exactRules, match := cachedExactMatchRBAC()
 	for _, c := range []struct {
 		name  string
 		rules *rbacv3.RBAC
 		r     Request
 	}{
-		{"set=get-only", GetOnly(), Request{Method: "GET", Path: "/"}},
+		{"set=get-only", GetOnlyRBAC(), Request{Method: "GET", Path: "/"}},
 		{"set=exact-10000x10", exactRules, match},
 	} {
 		b.Run("decide/"+c.name, func(b *testing.B) {
@@ -67,9 +67,9 @@ func BenchmarkTarget(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			state := principal(c.r.Principal)
+			state := principalFilterState(c.r.Principal)
 			r := &authz.Request{HTTP: true, Method: c.r.Method, Path: c.r.Path, Authority: "shop:8080", FilterState: &state}
-			measure(b, func() {
+			runMeasured(b, func() {
 				if d := set.Decide(r); !d.Allowed {
 					b.Fatal(d)
 				}
@@ -77,15 +77,15 @@ func BenchmarkTarget(b *testing.B) {
 		})
 	}
 	b.Run("compile/set=exact-10000x10", func(b *testing.B) {
-		before := heap()
+		before := liveHeapBytes()
 		var set *authz.PolicySet
-		measure(b, func() {
+		runMeasured(b, func() {
 			var err error
 			if set, err = rbac.Compile(exactRules); err != nil {
 				b.Fatal(err)
 			}
 		})
-		b.ReportMetric(float64(heap())-float64(before), "heap-bytes")
+		b.ReportMetric(float64(liveHeapBytes())-float64(before), "heap-bytes")
 		runtime.KeepAlive(set)
 		runtime.KeepAlive(exactRules)
 	})
@@ -93,19 +93,19 @@ func BenchmarkTarget(b *testing.B) {
 
 // measure runs what is measured. Beside the wall-clock time it reports the processor time, that of the garbage collector included,
 // because that is what Envoy's is compared with, and because others on the machine disturb it less.
-func measure(b *testing.B, run func()) {
+func runMeasured(b *testing.B, run func()) {
 	runtime.GC() // of what came before
 	b.ReportAllocs()
 	b.ResetTimer()
-	began := processorTime(b)
+	began := processCPUTime(b)
 	for b.Loop() {
 		run()
 	}
-	b.ReportMetric((processorTime(b)-began).Seconds()*1e9/float64(b.N), CPUUnit)
+	b.ReportMetric((processCPUTime(b)-began).Seconds()*1e9/float64(b.N), CPUUnit)
 }
 
 // processorTime is that of this process, user and system.
-func processorTime(b *testing.B) time.Duration {
+func processCPUTime(b *testing.B) time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
 		b.Fatal(err)
@@ -114,7 +114,7 @@ func processorTime(b *testing.B) time.Duration {
 }
 
 // heap is what is reachable.
-func heap() uint64 {
+func liveHeapBytes() uint64 {
 	runtime.GC()
 	runtime.GC() // what has a finalizer or lies in a pool is gone after the second
 	var m runtime.MemStats

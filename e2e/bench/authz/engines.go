@@ -21,36 +21,36 @@ type Decider interface {
 
 // Engines make a Decider of a set of rules, by name.
 var Engines = map[string]func([]Rule) (Decider, error){
-	"gowaypoint": newOurs,
+	"gowaypoint": newAuthzEngine,
 	"cedar-go":   newCedar,
 	"OPA":        newOPA,
 }
 
 // ours is package authz. A waypoint has the request in this form already, and reuses it as is done here.
-type ours struct {
+type authzEngine struct {
 	set     *authz.PolicySet
 	request authz.Request
-	state   principal
+	state   principalFilterState
 }
 
-type principal string
+type principalFilterState string
 
-func (p *principal) FilterState(key string) (string, bool) {
+func (p *principalFilterState) FilterState(key string) (string, bool) {
 	return string(*p), key == authz.PeerPrincipal
 }
 
-func newOurs(rules []Rule) (Decider, error) {
+func newAuthzEngine(rules []Rule) (Decider, error) {
 	set, err := rbac.Compile(RBAC(rules))
 	if err != nil {
 		return nil, err
 	}
-	o := &ours{set: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
+	o := &authzEngine{set: set, request: authz.Request{HTTP: true, PathNormalized: true, Authority: "shop:8080"}}
 	o.request.FilterState = &o.state
 	return o, nil
 }
 
-func (o *ours) Decide(r Request) (bool, error) {
-	o.request.Method, o.request.Path, o.state = r.Method, r.Path, principal(r.Principal)
+func (o *authzEngine) Decide(r Request) (bool, error) {
+	o.request.Method, o.request.Path, o.state = r.Method, r.Path, principalFilterState(r.Principal)
 	return o.set.Decide(&o.request).Allowed, nil
 }
 
@@ -85,7 +85,7 @@ func (c cedarEngine) Decide(r Request) (bool, error) {
 }
 
 // opa is Open Policy Agent's Go library, with a Rego rule for each rule. Its compiler indexes them by the values that they compare.
-type opa struct{ query rego.PreparedEvalQuery }
+type opaEngine struct{ query rego.PreparedEvalQuery }
 
 func newOPA(rules []Rule) (Decider, error) {
 	var module strings.Builder
@@ -94,10 +94,10 @@ func newOPA(rules []Rule) (Decider, error) {
 		fmt.Fprintf(&module, "\nallow if {\n\tinput.method == %q\n\tinput.principal == %q\n\tstartswith(input.path, %q)\n}\n", r.Method, r.Principal, r.Prefix)
 	}
 	query, err := rego.New(rego.Query("data.mesh.allow"), rego.Module("mesh.rego", module.String())).PrepareForEval(context.Background())
-	return opa{query}, err
+	return opaEngine{query}, err
 }
 
-func (o opa) Decide(r Request) (bool, error) {
+func (o opaEngine) Decide(r Request) (bool, error) {
 	input := ast.NewObject(
 		ast.Item(ast.StringTerm("method"), ast.StringTerm(r.Method)),
 		ast.Item(ast.StringTerm("principal"), ast.StringTerm(r.Principal)),

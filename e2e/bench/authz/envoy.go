@@ -25,12 +25,12 @@ import (
 const principalHeader = "x-principal"
 
 // connections are as many as keep one worker busy.
-const connections = 8
+const loadConnections = 8
 
 // Envoy is a running Envoy with a listener for each number of policies, and one without RBAC.
 type Envoy struct {
-	process *envoy.Process
-	address map[int]string
+	process       *envoy.Process
+	listenerAddrs map[int]string
 }
 
 // NoRBAC stands for the listener without RBAC, where others have a number of policies.
@@ -40,7 +40,7 @@ const NoRBAC = 0
 func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	var listeners []any
 	for _, n := range append([]int{NoRBAC}, sizes...) {
-		l, err := listener(n)
+		l, err := buildListener(n)
 		if err != nil {
 			return nil, err
 		}
@@ -54,9 +54,9 @@ func StartEnvoy(ctx context.Context, sizes []int) (*Envoy, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envoy{process: p, address: map[int]string{}}
+	e := &Envoy{process: p, listenerAddrs: map[int]string{}}
 	for _, n := range append([]int{NoRBAC}, sizes...) {
-		if e.address[n], err = p.ListenerAddress(ctx, listenerName(n)); err != nil {
+		if e.listenerAddrs[n], err = p.ListenerAddress(ctx, listenerName(n)); err != nil {
 			return nil, errors.Join(err, p.Stop())
 		}
 	}
@@ -68,7 +68,7 @@ func (e *Envoy) Stop() error { return e.process.Stop() }
 
 func listenerName(n int) string { return fmt.Sprintf("policies-%d", n) }
 
-func listener(n int) (any, error) {
+func buildListener(n int) (any, error) {
 	type object = map[string]any
 	typed := func(name, typ string, config object) object {
 		config["@type"] = "type.googleapis.com/" + typ
@@ -104,12 +104,12 @@ func toJSON(rules *rbacv3.RBAC) (json.RawMessage, error) { return protojson.Mars
 
 // Decide asks the listener with n policies.
 func (e *Envoy) Decide(n int, r Request) (bool, error) {
-	c, err := dial(e.address[n], r)
+	c, err := dial(e.listenerAddrs[n], r)
 	if err != nil {
 		return false, err
 	}
 	defer c.close()
-	return c.ask()
+	return c.roundTrip()
 }
 
 // Cost is what requests cost Envoy.
@@ -126,16 +126,16 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 	var requests atomic.Int64
 	var stop atomic.Bool
 	var wg sync.WaitGroup
-	errs := make(chan error, connections)
-	for range connections {
-		c, err := dial(e.address[n], Match)
+	errs := make(chan error, loadConnections)
+	for range loadConnections {
+		c, err := dial(e.listenerAddrs[n], MatchingRequest)
 		if err != nil {
 			return Cost{}, err
 		}
 		defer c.close()
 		wg.Go(func() {
 			for !stop.Load() {
-				if allowed, err := c.ask(); err != nil || !allowed {
+				if allowed, err := c.roundTrip(); err != nil || !allowed {
 					errs <- fmt.Errorf("envoy with %d policies: allowed %v, %w", n, allowed, err)
 					return
 				}
@@ -148,7 +148,7 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 		case <-time.After(d):
 		case <-ctx.Done():
 		}
-		cpu, err := proxyproc.CPU(e.process.PID())
+		cpu, err := proxyproc.CPUTime(e.process.PID())
 		if err != nil {
 			errs <- err
 		}
@@ -167,17 +167,17 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 }
 
 // client is one kept connection, and the request that it repeats.
-type client struct {
-	conn net.Conn
-	r    *bufio.Reader
-	text []byte
+type keepAliveClient struct {
+	conn       net.Conn
+	reader     *bufio.Reader
+	rawRequest []byte
 }
 
 // answerTimeout is far more than any answer takes, 10,000 policies on a loaded machine included.
-const answerTimeout = 30 * time.Second
+const responseTimeout = 30 * time.Second
 
-func dial(address string, r Request) (*client, error) {
-	conn, err := net.DialTimeout("tcp", address, answerTimeout)
+func dial(address string, r Request) (*keepAliveClient, error) {
+	conn, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -185,19 +185,19 @@ func dial(address string, r Request) (*client, error) {
 	if r.Principal != "" {
 		text += principalHeader + ": " + r.Principal + "\r\n"
 	}
-	return &client{conn, bufio.NewReader(conn), []byte(text + "\r\n")}, nil
+	return &keepAliveClient{conn, bufio.NewReader(conn), []byte(text + "\r\n")}, nil
 }
 
-func (c *client) close() { _ = c.conn.Close() } // nothing is under way
+func (c *keepAliveClient) close() { _ = c.conn.Close() } // nothing is under way
 
-func (c *client) ask() (allowed bool, err error) {
-	if err := c.conn.SetDeadline(time.Now().Add(answerTimeout)); err != nil {
+func (c *keepAliveClient) roundTrip() (allowed bool, err error) {
+	if err := c.conn.SetDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return false, err
 	}
-	if _, err := c.conn.Write(c.text); err != nil {
+	if _, err := c.conn.Write(c.rawRequest); err != nil {
 		return false, err
 	}
-	resp, err := http.ReadResponse(c.r, nil)
+	resp, err := http.ReadResponse(c.reader, nil)
 	if err != nil {
 		return false, err
 	}

@@ -23,7 +23,7 @@ func TestEnvoyAgrees(t *testing.T) {
 		}
 	}()
 	for _, n := range sizes {
-		for r, want := range Sample(n) {
+		for r, want := range ExpectedDecisions(n) {
 			if got, err := e.Decide(n, r); err != nil || got != want {
 				t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
 			}

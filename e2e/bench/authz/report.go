@@ -20,55 +20,55 @@ type Report struct {
 	Machine bench.Machine
 	Command string
 	// Own and Library are the output of go test -bench: of this module, and of packages authz and authz/rbac.
-	Own, Library []byte
+	EngineOutput, LibraryOutput []byte
 	// OwnStat and LibraryStat are what benchstat makes of it.
-	OwnStat, LibraryStat string
+	EngineBenchstat, LibraryBenchstat string
 	// Envoy has the rounds by number of policies, NoRBAC included.
-	Envoy map[int][]Cost
+	EnvoyCosts map[int][]Cost
 	// Folders has the runs of waypoint authz by number of policies and verb.
-	Folders map[int]map[string][]Run
+	SubcommandRuns map[int]map[string][]CommandUsage
 }
 
 // Units that benchmarks report besides go test's, and what benchfmt makes of them.
 const (
-	CPUUnit = "cpu-ns/op" // the processor time of the process
-	cpu     = "cpu-sec/op"
+	CPUUnit        = "cpu-ns/op" // the processor time of the process
+	cpuSecondsUnit = "cpu-sec/op"
 )
 
 // Target is a promise about one figure: at most, or below.
 type Target struct {
-	What            string
+	Description     string
 	Benchmark, Unit string
-	Most            float64 // as the unit has it
-	Shown           string  // Most, as people write it
+	Limit           float64 // as the unit has it
+	LimitLabel      string  // Most, as people write it
 }
 
 // Targets are those of the library. The last is about the difference of two benchmarks, with "-" between them. Compiling,
 // which uses several processors, is the wall-clock time, or the processor time of all of them together where that is less because
 // others had the processors meanwhile.
 var Targets = []Target{
-	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpu, 50e-9, "< 50 ns"},
+	{"Decision with one GET-only policy", "Target/decide/set=get-only", cpuSecondsUnit, 50e-9, "< 50 ns"},
 	{"Allocations per decision with one policy", "Target/decide/set=get-only", "allocs/op", 0, "0"},
-	{"Decision with 10,000 policies of 10 exact-match rules", "Target/decide/set=exact-10000x10", cpu, 1e-6, "< 1 µs"},
+	{"Decision with 10,000 policies of 10 exact-match rules", "Target/decide/set=exact-10000x10", cpuSecondsUnit, 1e-6, "< 1 µs"},
 	{"Allocations per decision with 10,000 policies", "Target/decide/set=exact-10000x10", "allocs/op", 0, "0"},
 	{"Time to compile 10,000 policies", "Target/compile/set=exact-10000x10", "sec/op", 1, "< 1 s"},
 	{"Memory allocated to compile 10,000 policies", "Target/compile/set=exact-10000x10", "B/op", 200e6, "< 200 MB"},
 	{"Memory retained by 10,000 policies", "Target/compile/set=exact-10000x10", "heap-bytes", 200e6, "< 200 MB"},
 	{"Extra time per decision with 10,000 policies instead of 1",
-		"Engines/engine=gowaypoint/policies=10000-Engines/engine=gowaypoint/policies=1", cpu, 1e-6, "at most 1 µs more"},
+		"Engines/engine=gowaypoint/policies=10000-Engines/engine=gowaypoint/policies=1", cpuSecondsUnit, 1e-6, "at most 1 µs more"},
 }
 
 // Result is a target with what was measured.
 type Result struct {
 	Target
-	Got float64
-	Met bool
+	Measured float64
+	Met      bool
 }
 
 // Medians are the medians of all counts, by benchmark and unit.
 func (r *Report) Medians() (map[string]map[string]float64, error) {
 	all := map[string]map[string][]float64{}
-	reader := benchfmt.NewReader(bytes.NewReader(r.Own), "own")
+	reader := benchfmt.NewReader(bytes.NewReader(r.EngineOutput), "own")
 	for reader.Scan() {
 		switch record := reader.Result().(type) {
 		case *benchfmt.SyntaxError:
@@ -130,15 +130,15 @@ func (r *Report) Check() ([]Result, error) {
 			got -= base
 		}
 		if t.Unit == "sec/op" {
-			alone, err := value(name, cpu)
+			alone, err := value(name, cpuSecondsUnit)
 			if err != nil {
 				return nil, err
 			}
 			got = min(got, alone)
 		}
-		results = append(results, Result{t, got, got <= t.Most})
+		results = append(results, Result{t, got, got <= t.Limit})
 	}
-	folders, err := r.checkFolders()
+	folders, err := r.checkSubcommands()
 	return append(results, folders...), err
 }
 
@@ -163,35 +163,35 @@ Each policy matches on method, path prefix and principal, in the form that istio
 For the libraries, the table shows the CPU time of one decision. For Envoy, it shows the CPU time of a whole HTTP
 request with and without RBAC, and the difference. A number in parentheses is the ratio to gowaypoint.
 
-`, r.Command, r.Machine.Processor, r.Machine.CPUs, r.Machine.Kernel, r.Machine.Go, r.Machine.Envoy, r.Machine.At.Format(time.DateOnly), r.Machine.Load)
+`, r.Command, r.Machine.CPUModel, r.Machine.CPUs, r.Machine.Kernel, r.Machine.GoVersion, r.Machine.EnvoyVersion, r.Machine.StartTime.Format(time.DateOnly), r.Machine.LoadAverage)
 	fmt.Fprint(&b, "| Engine |")
-	for _, n := range Sizes {
-		fmt.Fprintf(&b, " %s |", policies(n))
+	for _, n := range PolicyCounts {
+		fmt.Fprintf(&b, " %s |", formatPolicyCount(n))
 	}
-	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(Sizes))+"\n")
-	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n", strings.Repeat(" "+seconds(r.envoy(NoRBAC))+" |", len(Sizes)))
-	ours := func(n int) float64 { return medians[engineName("gowaypoint", n)][cpu] }
+	fmt.Fprint(&b, "\n|---|"+strings.Repeat("---|", len(PolicyCounts))+"\n")
+	fmt.Fprintf(&b, "| Envoy, without RBAC |%s\n", strings.Repeat(" "+formatSeconds(r.envoySeconds(NoRBAC))+" |", len(PolicyCounts)))
+	ours := func(n int) float64 { return medians[engineBenchmarkName("gowaypoint", n)][cpuSecondsUnit] }
 	row := func(name string, of func(n int) float64) {
 		fmt.Fprintf(&b, "| %s |", name)
-		for _, n := range Sizes {
+		for _, n := range PolicyCounts {
 			if of(n) <= 0 { // a difference that is less than the disturbances
 				fmt.Fprint(&b, " not measurable |")
 				continue
 			}
-			fmt.Fprintf(&b, " %s (%s ×) |", seconds(of(n)), times(of(n)/ours(n)))
+			fmt.Fprintf(&b, " %s (%s ×) |", formatSeconds(of(n)), formatRatio(of(n)/ours(n)))
 		}
 		b.WriteByte('\n')
 	}
 	fmt.Fprint(&b, "| Envoy |")
-	for _, n := range Sizes {
-		fmt.Fprintf(&b, " %s |", seconds(r.envoy(n)))
+	for _, n := range PolicyCounts {
+		fmt.Fprintf(&b, " %s |", formatSeconds(r.envoySeconds(n)))
 	}
 	b.WriteByte('\n')
-	row("Envoy, RBAC only", func(n int) float64 { return r.envoy(n) - r.envoy(NoRBAC) })
+	row("Envoy, RBAC only", func(n int) float64 { return r.envoySeconds(n) - r.envoySeconds(NoRBAC) })
 	for _, name := range []string{"cedar-go", "OPA", "gowaypoint"} {
-		row(name, func(n int) float64 { return medians[engineName(name, n)][cpu] })
+		row(name, func(n int) float64 { return medians[engineBenchmarkName(name, n)][cpuSecondsUnit] })
 	}
-	folders, err := r.folderTable()
+	folders, err := r.subcommandTable()
 	if err != nil {
 		return err
 	}
@@ -210,19 +210,19 @@ policy, half of them with a unique path. A time ratio of 10 means that the comma
 		if !x.Met {
 			met = "**missed**"
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.What, x.Shown, amount(x.Got, x.Unit), met)
+		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Description, x.LimitLabel, formatValue(x.Measured, x.Unit), met)
 	}
-	fmt.Fprintf(&b, "\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n", r.OwnStat, r.LibraryStat)
+	fmt.Fprintf(&b, "\n## benchstat: this comparison\n\n```\n%s```\n\n## benchstat: packages authz and authz/rbac\n\n```\n%s```\n", r.EngineBenchstat, r.LibraryBenchstat)
 	_, err = io.WriteString(w, b.String())
 	return err
 }
 
-func engineName(engine string, n int) string {
+func engineBenchmarkName(engine string, n int) string {
 	return fmt.Sprintf("Engines/engine=%s/policies=%d", engine, n)
 }
 
 // times writes a ratio with two or three figures.
-func times(ratio float64) string {
+func formatRatio(ratio float64) string {
 	if ratio >= 100 {
 		return strconv.FormatFloat(math.Round(ratio), 'f', 0, 64)
 	}
@@ -230,9 +230,9 @@ func times(ratio float64) string {
 }
 
 // envoy is the median of the rounds, in seconds.
-func (r *Report) envoy(n int) float64 {
+func (r *Report) envoySeconds(n int) float64 {
 	var rounds []time.Duration
-	for _, c := range r.Envoy[n] {
+	for _, c := range r.EnvoyCosts[n] {
 		rounds = append(rounds, c.PerRequest())
 	}
 	if len(rounds) == 0 {
@@ -241,7 +241,7 @@ func (r *Report) envoy(n int) float64 {
 	return median(rounds).Seconds()
 }
 
-func policies(n int) string {
+func formatPolicyCount(n int) string {
 	switch {
 	case n == 1:
 		return "1 policy"
@@ -251,17 +251,17 @@ func policies(n int) string {
 	return fmt.Sprintf("%d policies", n)
 }
 
-func amount(v float64, unit string) string {
+func formatValue(v float64, unit string) string {
 	switch unit {
-	case cpu, "sec/op":
-		return seconds(v)
+	case cpuSecondsUnit, "sec/op":
+		return formatSeconds(v)
 	case "heap-bytes", "B/op":
 		return fmt.Sprintf("%.0f MB", v/1e6)
 	}
 	return fmt.Sprintf("%.3g", v)
 }
 
-func seconds(s float64) string {
+func formatSeconds(s float64) string {
 	switch d := time.Duration(s * float64(time.Second)); {
 	case d.Abs() >= time.Second:
 		return fmt.Sprintf("%.2f s", s)

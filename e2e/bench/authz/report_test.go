@@ -8,15 +8,15 @@ import (
 )
 
 // measured is what a run might print; decide is the time of a decision about the exact set.
-func measured(decide string) []byte {
+func fakeBenchmarkOutput(decide string) []byte {
 	var b strings.Builder
 	line := func(name, cpu, rest string) {
 		fmt.Fprintf(&b, "Benchmark%s-2 \t 1000 \t 999999999 ns/op \t %s cpu-ns/op \t %s 0 B/op \t 0 allocs/op\n", name, cpu, rest)
 	}
 	for range 3 {
 		for i, engine := range []string{"gowaypoint", "cedar-go", "OPA"} {
-			for j, n := range Sizes {
-				line(engineName(engine, n), fmt.Sprint(100+900*i+j), "")
+			for j, n := range PolicyCounts {
+				line(engineBenchmarkName(engine, n), fmt.Sprint(100+900*i+j), "")
 			}
 		}
 		line("Target/decide/set=get-only", "40", "")
@@ -27,24 +27,24 @@ func measured(decide string) []byte {
 }
 
 // folders is what a run might measure of waypoint authz.
-func folders(lint time.Duration) map[int]map[string][]Run {
-	out := map[int]map[string][]Run{}
-	for i, n := range Folders {
-		out[n] = map[string][]Run{}
-		for _, v := range Verbs {
-			took := v.Most[i] / 2
-			out[n][v.Name] = []Run{{took, 2 * took, 300e6}}
+func fakeSubcommandRuns(lint time.Duration) map[int]map[string][]CommandUsage {
+	out := map[int]map[string][]CommandUsage{}
+	for i, n := range DirSizes {
+		out[n] = map[string][]CommandUsage{}
+		for _, v := range Subcommands {
+			took := v.TimeLimits[i] / 2
+			out[n][v.Name] = []CommandUsage{{took, 2 * took, 300e6}}
 		}
-		out[n]["lint"] = []Run{{lint, 2 * lint, 500e6}}
+		out[n]["lint"] = []CommandUsage{{lint, 2 * lint, 500e6}}
 	}
 	return out
 }
 
 func TestReport(t *testing.T) {
 	r := &Report{
-		Folders: folders(2 * time.Second),
-		Own:     measured("900"), OwnStat: "own\n", LibraryStat: "library\n", Command: "make bench-authz",
-		Envoy: map[int][]Cost{
+		SubcommandRuns: fakeSubcommandRuns(2 * time.Second),
+		EngineOutput:   fakeBenchmarkOutput("900"), EngineBenchstat: "own\n", LibraryBenchstat: "library\n", Command: "make bench-authz",
+		EnvoyCosts: map[int][]Cost{
 			NoRBAC: {{1000, 50 * time.Millisecond}}, 1: {{1000, 49 * time.Millisecond}},
 			1_000: {{1000, 150 * time.Millisecond}, {1000, 151 * time.Millisecond}, {1000, 999 * time.Millisecond}}, 10_000: {{10, 40 * time.Millisecond}},
 		},
@@ -55,7 +55,7 @@ func TestReport(t *testing.T) {
 	}
 	for _, x := range results {
 		if !x.Met {
-			t.Errorf("%s: %v was not met", x.What, x.Got)
+			t.Errorf("%s: %v was not met", x.Description, x.Measured)
 		}
 	}
 	var text strings.Builder
@@ -80,8 +80,8 @@ func TestReport(t *testing.T) {
 	}
 }
 
-func TestCheckFindsWhatIsMissed(t *testing.T) {
-	r := &Report{Own: measured("1001"), Folders: folders(4 * time.Second)}
+func TestCheckReportsMissedTargets(t *testing.T) {
+	r := &Report{EngineOutput: fakeBenchmarkOutput("1001"), SubcommandRuns: fakeSubcommandRuns(4 * time.Second)}
 	results, err := r.Check()
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +90,7 @@ func TestCheckFindsWhatIsMissed(t *testing.T) {
 	for _, x := range results {
 		if !x.Met {
 			missed++
-			if x.Benchmark != "Target/decide/set=exact-10000x10" && x.What != "`waypoint authz lint` with 2,000 policies" {
+			if x.Benchmark != "Target/decide/set=exact-10000x10" && x.Description != "`waypoint authz lint` with 2,000 policies" {
 				t.Errorf("%+v", x)
 			}
 		}
@@ -99,7 +99,7 @@ func TestCheckFindsWhatIsMissed(t *testing.T) {
 		t.Errorf("%d missed", missed)
 	}
 	// Without the figures nothing has been checked.
-	if _, err := (&Report{Own: []byte("PASS\n")}).Check(); err == nil {
+	if _, err := (&Report{EngineOutput: []byte("PASS\n")}).Check(); err == nil {
 		t.Error("no benchmark at all passes")
 	}
 }

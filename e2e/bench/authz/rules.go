@@ -11,7 +11,7 @@ import (
 )
 
 // Sizes are the numbers of policies that engines are compared at.
-var Sizes = []int{1, 1_000, 10_000}
+var PolicyCounts = []int{1, 1_000, 10_000}
 
 // Rule is a policy that all engines can express: whoever has the principal may use the method on paths that begin with Prefix.
 type Rule struct{ Name, Method, Prefix, Principal string }
@@ -35,23 +35,23 @@ func Rules(n int) []Rule {
 type Request struct{ Method, Path, Principal string }
 
 // Match is a request that Rules allow, by the last of them.
-var Match = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
+var MatchingRequest = Request{"GET", "/service0/item", "spiffe://cluster.local/ns/shop/sa/client0"}
 
 // Sample are requests with the verdict that all engines have to give about Rules(n).
-func Sample(n int) map[Request]bool {
+func ExpectedDecisions(n int) map[Request]bool {
 	last := fmt.Sprint(n - 1)
 	return map[Request]bool{
-		Match: true,
+		MatchingRequest: true,
 		{"GET", "/service" + last + "/", "spiffe://cluster.local/ns/shop/sa/client" + last}:                   true,
 		{"GET", "/service" + last + "/a/b", "spiffe://cluster.local/ns/shop/sa/client" + last}:                true,
-		{"POST", Match.Path, Match.Principal}:                                                                 false,
-		{"DELETE", Match.Path, Match.Principal}:                                                               false,
-		{"GET", "/service0", Match.Principal}:                                                                 false,
-		{"GET", "/service00/item", Match.Principal}:                                                           false,
-		{"GET", "/other/service0/item", Match.Principal}:                                                      false,
-		{"GET", Match.Path, Match.Principal + "0000"}:                                                         false,
-		{"GET", Match.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                                       false,
-		{"GET", Match.Path, ""}:                                                                               false,
+		{"POST", MatchingRequest.Path, MatchingRequest.Principal}:                                             false,
+		{"DELETE", MatchingRequest.Path, MatchingRequest.Principal}:                                           false,
+		{"GET", "/service0", MatchingRequest.Principal}:                                                       false,
+		{"GET", "/service00/item", MatchingRequest.Principal}:                                                 false,
+		{"GET", "/other/service0/item", MatchingRequest.Principal}:                                            false,
+		{"GET", MatchingRequest.Path, MatchingRequest.Principal + "0000"}:                                     false,
+		{"GET", MatchingRequest.Path, "spiffe://cluster.local/ns/shop/sa/client"}:                             false,
+		{"GET", MatchingRequest.Path, ""}:                                                                     false,
 		{"GET", "/service" + fmt.Sprint(n) + "/", "spiffe://cluster.local/ns/shop/sa/client" + fmt.Sprint(n)}: false,
 	}
 }
@@ -60,49 +60,49 @@ func Sample(n int) map[Request]bool {
 func RBAC(rules []Rule) *rbacv3.RBAC {
 	out := &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, len(rules))}
 	for _, r := range rules {
-		out.Policies[r.Name] = policy(
-			header(":method", exact(r.Method)),
-			urlPath(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.Prefix}}),
+		out.Policies[r.Name] = rbacPolicy(
+			headerPermission(":method", exactMatcher(r.Method)),
+			pathPermission(&matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: r.Prefix}}),
 			r.Principal)
 	}
 	return out
 }
 
 // Exact is the set of the targets: n policies of ten rules, each with a path and a principal of its own.
-func Exact(n int) (rules *rbacv3.RBAC, match Request) {
+func ExactMatchRBAC(n int) (rules *rbacv3.RBAC, match Request) {
 	rules = &rbacv3.RBAC{Policies: make(map[string]*rbacv3.Policy, 10*n)}
 	for i := range n {
 		for j := range 10 {
 			match = Request{"GET", fmt.Sprintf("/service%d/item%d", i, j), fmt.Sprintf("spiffe://cluster.local/ns/ns%d/sa/client%d", i%100, i)}
-			rules.Policies[fmt.Sprintf("ns[ns%d]-policy[p%05d]-rule[%d]", i%100, i, j)] = policy(
-				header(":method", exact("GET")), urlPath(exact(match.Path)), match.Principal)
+			rules.Policies[fmt.Sprintf("ns[ns%d]-policy[p%05d]-rule[%d]", i%100, i, j)] = rbacPolicy(
+				headerPermission(":method", exactMatcher("GET")), pathPermission(exactMatcher(match.Path)), match.Principal)
 		}
 	}
 	return rules, match
 }
 
 // GetOnly allows GET to everybody.
-func GetOnly() *rbacv3.RBAC {
+func GetOnlyRBAC() *rbacv3.RBAC {
 	return &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"ns[default]-policy[allow-get]-rule[0]": {
-		Permissions: []*rbacv3.Permission{all(anyOf(header(":method", exact("GET"))))},
+		Permissions: []*rbacv3.Permission{allOf(anyOf(headerPermission(":method", exactMatcher("GET"))))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{
 			Ids: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}},
 	}}}
 }
 
 // policy nests as istiod's do.
-func policy(method, path *rbacv3.Permission, principal string) *rbacv3.Policy {
-	who := &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
-		Key: authz.PeerPrincipal, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exact(principal)},
+func rbacPolicy(method, path *rbacv3.Permission, principal string) *rbacv3.Policy {
+	peer := &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+		Key: authz.PeerPrincipal, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: exactMatcher(principal)},
 	}}}
 	return &rbacv3.Policy{
-		Permissions: []*rbacv3.Permission{all(anyOf(method), anyOf(path))},
+		Permissions: []*rbacv3.Permission{allOf(anyOf(method), anyOf(path))},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_AndIds{AndIds: &rbacv3.Principal_Set{
-			Ids: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{who}}}}}}}}},
+			Ids: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_OrIds{OrIds: &rbacv3.Principal_Set{Ids: []*rbacv3.Principal{peer}}}}}}}}},
 	}
 }
 
-func all(parts ...*rbacv3.Permission) *rbacv3.Permission {
+func allOf(parts ...*rbacv3.Permission) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: parts}}}
 }
 
@@ -110,16 +110,16 @@ func anyOf(parts ...*rbacv3.Permission) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: parts}}}
 }
 
-func header(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
+func headerPermission(name string, m *matcherv3.StringMatcher) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
 		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m},
 	}}}
 }
 
-func urlPath(m *matcherv3.StringMatcher) *rbacv3.Permission {
+func pathPermission(m *matcherv3.StringMatcher) *rbacv3.Permission {
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: m}}}}
 }
 
-func exact(s string) *matcherv3.StringMatcher {
+func exactMatcher(s string) *matcherv3.StringMatcher {
 	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: s}}
 }

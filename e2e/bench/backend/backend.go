@@ -35,7 +35,7 @@ const BodyLength = 500
 
 // Options of an HBONE server as ztunnel sets them (observed). A stream beyond the limit is refused and counts as reset; ztunnel
 // refuses any number of them, and Envoy does send many in a burst before it has seen the SETTINGS.
-func Options() h2.Options {
+func H2Options() h2.Options {
 	return h2.Options{
 		MaxConcurrentStreams: 200, InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 64 << 10,
 		KeepaliveInterval: 10 * time.Second, Limits: h2.Limits{ResetBurst: 1 << 30},
@@ -51,8 +51,8 @@ type Server struct {
 	done      chan struct{}
 
 	requests, tunnels, conns atomic.Int64
-	failure                  atomic.Pointer[error]
-	wanted                   atomic.Pointer[[]byte]
+	firstErr                 atomic.Pointer[error]
+	requiredHeader           atomic.Pointer[[]byte]
 }
 
 // Start listens on addr (ip:15008). authority is the only one that CONNECT may name: ztunnel refuses any other.
@@ -64,9 +64,9 @@ func Start(addr, authority string, config *tls.Config) (*Server, error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Server{listener: l, authority: authority, cancel: cancel, done: make(chan struct{})}
 	s.acceptor = &hbone.Acceptor{
-		TLS: func() (*tls.Config, error) { return config, nil }, H2: Options,
-		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serve(st) },
-		Opened:  func(*hbone.Conn) { s.conns.Add(1) },
+		TLSConfig: func() (*tls.Config, error) { return config, nil }, H2Options: H2Options,
+		Handler: func(st *h2.Stream, _ *hbone.Conn) { s.serveConnect(st) },
+		OnOpen:  func(*hbone.Conn) { s.conns.Add(1) },
 		Logger:  slog.Default(),
 	}
 	go func() {
@@ -94,24 +94,24 @@ func (s *Server) Connections() int64 { return s.conns.Load() }
 
 // Err is the first request that was not what the proxy should have sent; nil if there was none.
 func (s *Server) Err() error {
-	if e := s.failure.Load(); e != nil {
+	if e := s.firstErr.Load(); e != nil {
 		return *e
 	}
 	return nil
 }
 
 // Want makes every request over HTTP/1.1 whose head is without this field, "name: value", an unexpected one: a filter of the proxy has to add it.
-func (s *Server) Want(field string) {
+func (s *Server) RequireHeader(field string) {
 	line := []byte("\r\n" + field)
-	s.wanted.Store(&line)
+	s.requiredHeader.Store(&line)
 }
 
 func (s *Server) fail(st *h2.Stream, err error) {
-	s.failure.CompareAndSwap(nil, &err)
+	s.firstErr.CompareAndSwap(nil, &err)
 	st.Reset(message.ProtocolError)
 }
 
-func (s *Server) serve(st *h2.Stream) {
+func (s *Server) serveConnect(st *h2.Stream) {
 	var h message.Head
 	if _, err := st.ReadHead(&h); err != nil {
 		return // the client has gone
@@ -124,15 +124,15 @@ func (s *Server) serve(st *h2.Stream) {
 		return
 	}
 	s.tunnels.Add(1)
-	s.answer(st)
+	s.serveTunnel(st)
 }
 
 // requestLimit is more than any proxy makes of the load's requests.
-const requestLimit = 2048
+const maxRequestHeaderBytes = 2048
 
 // answer serves one request after the other until the client ends.
-func (s *Server) answer(st *h2.Stream) {
-	buf := make([]byte, requestLimit)
+func (s *Server) serveTunnel(st *h2.Stream) {
+	buf := make([]byte, maxRequestHeaderBytes)
 	have := 0
 	for {
 		if isEcho(buf[:have]) {
@@ -173,51 +173,51 @@ func (s *Server) answer(st *h2.Stream) {
 }
 
 var (
-	crlfcrlf = []byte("\r\n\r\n")
-	getRoot  = []byte("GET / HTTP/1.1\r\n")
-	getShop  = []byte("GET /shop/")
-	getBytes = []byte("GET /bytes/")
-	upload   = []byte("POST /upload HTTP/1.1\r\n")
-	usual    = append(head(BodyLength), bytes.Repeat([]byte("x"), BodyLength)...)
-	chunk    = bytes.Repeat([]byte("x"), 64<<10)
+	crlfcrlf        = []byte("\r\n\r\n")
+	getRootPrefix   = []byte("GET / HTTP/1.1\r\n")
+	getShopPrefix   = []byte("GET /shop/")
+	getBytesPrefix  = []byte("GET /bytes/")
+	uploadPrefix    = []byte("POST /upload HTTP/1.1\r\n")
+	defaultResponse = append(responseHeader(BodyLength), bytes.Repeat([]byte("x"), BodyLength)...)
+	bodyChunk       = bytes.Repeat([]byte("x"), 64<<10)
 )
 
-func head(length int64) []byte {
+func responseHeader(length int64) []byte {
 	return fmt.Appendf(nil, "HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\ncontent-length: %d\r\n\r\n", length)
 }
 
 // respond answers a request whose head has come. rest is what has come after the head; read is how much of it was the body.
 func (s *Server) respond(st *h2.Stream, request, rest []byte) (read int, err error) {
 	s.requests.Add(1)
-	if w := s.wanted.Load(); w != nil && !bytes.Contains(request, *w) {
+	if w := s.requiredHeader.Load(); w != nil && !bytes.Contains(request, *w) {
 		err := fmt.Errorf("a request without %q: %q", *w, request)
 		s.fail(st, err)
 		return 0, err
 	}
-	if bytes.HasPrefix(request, getRoot) || bytes.HasPrefix(request, getShop) {
-		_, err := st.Write(usual)
+	if bytes.HasPrefix(request, getRootPrefix) || bytes.HasPrefix(request, getShopPrefix) {
+		_, err := st.Write(defaultResponse)
 		return 0, err
 	}
-	if rest, ok := bytes.CutPrefix(request, getBytes); ok {
+	if rest, ok := bytes.CutPrefix(request, getBytesPrefix); ok {
 		digits, _, _ := bytes.Cut(rest, []byte(" "))
 		if n, err := strconv.ParseInt(string(digits), 10, 64); err == nil && n >= 0 {
-			return 0, writeBytes(st, n)
+			return 0, writeSizedResponse(st, n)
 		}
 	}
-	if bytes.HasPrefix(request, upload) {
-		return s.swallow(st, request, rest)
+	if bytes.HasPrefix(request, uploadPrefix) {
+		return s.serveUpload(st, request, rest)
 	}
 	err = fmt.Errorf("unexpected request %q", request)
 	s.fail(st, err)
 	return 0, err
 }
 
-func writeBytes(st *h2.Stream, n int64) error {
-	if _, err := st.Write(head(n)); err != nil {
+func writeSizedResponse(st *h2.Stream, n int64) error {
+	if _, err := st.Write(responseHeader(n)); err != nil {
 		return err
 	}
 	for n > 0 {
-		k, err := st.Write(chunk[:min(n, int64(len(chunk)))])
+		k, err := st.Write(bodyChunk[:min(n, int64(len(bodyChunk)))])
 		if err != nil {
 			return err
 		}

@@ -8,11 +8,11 @@ import (
 )
 
 // MessageLength is the length of a message of the TCP service in bytes. Its first byte is 0, with which no request begins.
-const MessageLength = BodyLength
+const EchoMessageLength = BodyLength
 
 // EchoMessage makes a message of the TCP service.
 func EchoMessage() []byte {
-	m := usual[len(usual)-MessageLength:]
+	m := defaultResponse[len(defaultResponse)-EchoMessageLength:]
 	return append([]byte{0}, m[1:]...)
 }
 
@@ -26,9 +26,9 @@ func (s *Server) echo(st *h2.Stream, read []byte) {
 		if _, err := st.Write(buf[:n]); err != nil {
 			return
 		}
-		before := total / MessageLength
+		before := total / EchoMessageLength
 		total += n
-		s.requests.Add(int64(total/MessageLength - before))
+		s.requests.Add(int64(total/EchoMessageLength - before))
 		var err error
 		if n, err = st.Read(buf); err != nil {
 			if errors.Is(err, io.EOF) {

@@ -16,12 +16,12 @@ import (
 
 // Unary is the method of the gRPC service, and MessageSize the length of its answer's message in bytes, the prefix not included.
 const (
-	Unary       = "/bench.Echo/Unary"
-	MessageSize = 100
+	UnaryMethod     = "/bench.Echo/Unary"
+	GRPCMessageSize = 100
 )
 
 // GRPCPrefix is how long the prefix of a gRPC message is: a flag and its length.
-const GRPCPrefix = 5
+const GRPCPrefixLength = 5
 
 // GRPCMessage makes a message that is not compressed.
 func GRPCMessage(n int) []byte {
@@ -30,12 +30,12 @@ func GRPCMessage(n int) []byte {
 
 // The answers, as the usual servers make them.
 var (
-	grpcAnswer = h2lite.EncodeHeads(
+	grpcResponseHeaders = h2lite.EncodeHeaders(
 		[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 		[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}, {Name: "grpc-message", Value: ""}})
-	getAnswer = h2lite.EncodeHeads([]hpack.HeaderField{
+	getResponseHeaders = h2lite.EncodeHeaders([]hpack.HeaderField{
 		{Name: ":status", Value: "200"}, {Name: "content-type", Value: "text/plain"}, {Name: "content-length", Value: strconv.Itoa(BodyLength)}})
-	grpcBody = GRPCMessage(MessageSize)
+	grpcBody = GRPCMessage(GRPCMessageSize)
 )
 
 // isHTTP2 tells whether the first head of a tunnel is the first line of HTTP/2's preface.
@@ -43,12 +43,12 @@ func isHTTP2(head []byte) bool { return string(head) == h2lite.Preface[:len("PRI
 
 // serveHTTP2 serves the HTTP/2 connection in a tunnel, of which read has come.
 func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
-	c := &inner{server: s, calls: map[uint32]bool{}}
+	c := &http2Conn{server: s, pendingCalls: map[uint32]bool{}}
 	c.Conn = h2lite.NewServer(st, read)
 	for {
 		switch err := c.Step(c); {
 		case err == nil:
-		case errors.Is(err, errUnexpected):
+		case errors.Is(err, errUnexpectedRequest):
 			s.fail(st, err)
 			return
 		default:
@@ -63,16 +63,16 @@ func (s *Server) serveHTTP2(st *h2.Stream, read []byte) {
 }
 
 // inner is the server of one HTTP/2 connection.
-type inner struct {
+type http2Conn struct {
 	*h2lite.Conn
-	server *Server
-	calls  map[uint32]bool // streams with a gRPC call whose message has not come whole
+	server       *Server
+	pendingCalls map[uint32]bool // streams with a gRPC call whose message has not come whole
 }
 
-var errUnexpected = errors.New("unexpected request")
+var errUnexpectedRequest = errors.New("unexpected request")
 
 // OnHead implements [h2lite.Handler].
-func (c *inner) OnHead(stream uint32, fields []hpack.HeaderField, end bool) error {
+func (c *http2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error {
 	var method, path string
 	for _, f := range fields {
 		switch f.Name {
@@ -85,28 +85,28 @@ func (c *inner) OnHead(stream uint32, fields []hpack.HeaderField, end bool) erro
 	switch {
 	case method == "GET" && path == "/" && end:
 		c.server.requests.Add(1)
-		c.Head(stream, getAnswer, 0, false)
-		c.Data(stream, usual[len(usual)-BodyLength:], true)
-	case method == "POST" && path == Unary && !end:
-		c.calls[stream] = true
+		c.QueueHeaders(stream, getResponseHeaders, 0, false)
+		c.QueueData(stream, defaultResponse[len(defaultResponse)-BodyLength:], true)
+	case method == "POST" && path == UnaryMethod && !end:
+		c.pendingCalls[stream] = true
 	default:
-		return fmt.Errorf("%w: %s %s in HTTP/2", errUnexpected, method, path)
+		return fmt.Errorf("%w: %s %s in HTTP/2", errUnexpectedRequest, method, path)
 	}
 	return nil
 }
 
 // OnData implements [h2lite.Handler].
-func (c *inner) OnData(stream uint32, _ []byte, end bool) error {
+func (c *http2Conn) OnData(stream uint32, _ []byte, end bool) error {
 	if !end {
 		return nil
 	}
-	if !c.calls[stream] {
-		return fmt.Errorf("%w: data on stream %d", errUnexpected, stream)
+	if !c.pendingCalls[stream] {
+		return fmt.Errorf("%w: data on stream %d", errUnexpectedRequest, stream)
 	}
-	delete(c.calls, stream)
+	delete(c.pendingCalls, stream)
 	c.server.requests.Add(1)
-	c.Head(stream, grpcAnswer, 0, false)
-	c.Data(stream, grpcBody, false)
-	c.Head(stream, grpcAnswer, 1, true)
+	c.QueueHeaders(stream, grpcResponseHeaders, 0, false)
+	c.QueueData(stream, grpcBody, false)
+	c.QueueHeaders(stream, grpcResponseHeaders, 1, true)
 	return nil
 }

@@ -8,11 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
-var contentLength = []byte("\r\ncontent-length:")
+var contentLengthPrefix = []byte("\r\ncontent-length:")
 
 // swallow takes a body, of which rest may be a part, and answers. read is how much of rest was the body.
-func (s *Server) swallow(st *h2.Stream, request, rest []byte) (read int, err error) {
-	n, err := bodyLength(request)
+func (s *Server) serveUpload(st *h2.Stream, request, rest []byte) (read int, err error) {
+	n, err := parseContentLength(request)
 	if err != nil {
 		s.fail(st, err)
 		return 0, err
@@ -28,16 +28,16 @@ func (s *Server) swallow(st *h2.Stream, request, rest []byte) (read int, err err
 			return 0, err
 		}
 	}
-	_, err = st.Write(usual)
+	_, err = st.Write(defaultResponse)
 	return read, err
 }
 
 // bodyLength reads content-length of a head, which every proxy is to send: the load's uploads are not chunked.
-func bodyLength(head []byte) (int64, error) {
-	i := bytes.Index(bytes.ToLower(head), contentLength)
+func parseContentLength(head []byte) (int64, error) {
+	i := bytes.Index(bytes.ToLower(head), contentLengthPrefix)
 	if i < 0 {
 		return 0, fmt.Errorf("no content-length in %q", head)
 	}
-	value, _, _ := bytes.Cut(head[i+len(contentLength):], []byte("\r\n"))
+	value, _, _ := bytes.Cut(head[i+len(contentLengthPrefix):], []byte("\r\n"))
 	return strconv.ParseInt(string(bytes.TrimSpace(value)), 10, 64)
 }

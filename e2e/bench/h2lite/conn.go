@@ -12,7 +12,7 @@ import (
 // Handler takes what comes on a connection. It may call [Conn.Head] and [Conn.Data].
 type Handler interface {
 	// OnHead is called for a head or trailers; fields are valid during the call.
-	OnHead(stream uint32, fields []hpack.HeaderField, end bool) error
+	OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error
 	// OnData is called for a part of a body; p is valid during the call.
 	OnData(stream uint32, p []byte, end bool) error
 }
@@ -41,64 +41,64 @@ const (
 	settingEnablePush    = 2
 	settingInitialWindow = 4
 
-	headerLen    = 9
-	maxFrame     = 16 << 10 // of this side: the default
-	tableSize    = 4 << 10  // of either side's HPACK table: the default
-	firstWindow  = 64<<10 - 1
-	streamWindow = 1 << 20 // more than any message of a measurement
-	connWindow   = 1 << 30
-	replenish    = 1 << 24 // so many bytes are taken before the connection's window is opened again
+	frameHeaderLen        = 9
+	maxFrameSize          = 16 << 10 // of this side: the default
+	hpackTableSize        = 4 << 10  // of either side's HPACK table: the default
+	initialConnWindow     = 64<<10 - 1
+	streamWindow          = 1 << 20 // more than any message of a measurement
+	connWindow            = 1 << 30
+	windowUpdateThreshold = 1 << 24 // so many bytes are taken before the connection's window is opened again
 )
 
 // Conn is one side of a connection. One goroutine uses it.
 type Conn struct {
-	rw      io.ReadWriter
-	preface string // what is still to come of it
+	rw             io.ReadWriter
+	pendingPreface string // what is still to come of it
 
-	in     []byte
-	have   int // in[:have] came and is no whole frame yet
-	out    []byte
-	held   []byte // whole frames that wait for the peer's window, in order
-	window int64  // what the peer takes on the connection
-	taken  uint32 // bytes of DATA since the last WINDOW_UPDATE
+	readBuf       []byte
+	readLen       int // in[:have] came and is no whole frame yet
+	writeBuf      []byte
+	blockedFrames []byte // whole frames that wait for the peer's window, in order
+	sendWindow    int64  // what the peer takes on the connection
+	unackedBytes  uint32 // bytes of DATA since the last WINDOW_UPDATE
 
-	dec    *hpack.Decoder
-	fields []hpack.HeaderField
-	heads  *Heads
-	sent   int // so many blocks of heads went out
+	dec           *hpack.Decoder
+	fields        []hpack.HeaderField
+	indexedBlocks *HeaderBlocks
+	blocksSent    int // so many blocks of heads went out
 }
 
 // NewClient makes the client's end. Nothing is written before [Conn.Flush] or [Conn.Step].
 func NewClient(rw io.ReadWriter) *Conn {
 	c := newConn(rw)
-	c.out = append(c.out, Preface...)
-	c.hello(settingEnablePush, 0, settingInitialWindow, streamWindow)
+	c.writeBuf = append(c.writeBuf, Preface...)
+	c.queueSettings(settingEnablePush, 0, settingInitialWindow, streamWindow)
 	return c
 }
 
 // NewServer makes the server's end. read is what has been read of rw already, nil for nothing.
 func NewServer(rw io.ReadWriter, read []byte) *Conn {
 	c := newConn(rw)
-	c.preface = Preface
-	c.have = copy(c.in, read)
-	c.hello(settingInitialWindow, streamWindow)
+	c.pendingPreface = Preface
+	c.readLen = copy(c.readBuf, read)
+	c.queueSettings(settingInitialWindow, streamWindow)
 	return c
 }
 
 func newConn(rw io.ReadWriter) *Conn {
-	c := &Conn{rw: rw, in: make([]byte, 2*(headerLen+maxFrame)), window: firstWindow, dec: hpack.NewDecoder(tableSize, nil)}
+	c := &Conn{rw: rw, readBuf: make([]byte, 2*(frameHeaderLen+maxFrameSize)), sendWindow: initialConnWindow, dec: hpack.NewDecoder(hpackTableSize, nil)}
 	c.dec.SetEmitFunc(func(f hpack.HeaderField) { c.fields = append(c.fields, f) })
 	return c
 }
 
-func (c *Conn) hello(settings ...uint32) {
+func (c *Conn) queueSettings(settings ...uint32) {
 	var p []byte
 	for i := 0; i < len(settings); i += 2 {
 		p = binary.BigEndian.AppendUint16(p, uint16(settings[i])) //nolint:gosec // a small constant
 		p = binary.BigEndian.AppendUint32(p, settings[i+1])
 	}
-	c.out = appendFrame(c.out, frameSettings, 0, 0, p)
-	c.out = appendFrame(c.out, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, connWindow-firstWindow))
+	c.writeBuf = appendFrame(c.writeBuf, frameSettings, 0, 0, p)
+	c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, connWindow-initialConnWindow))
 }
 
 func appendFrame(b []byte, typ, flags byte, stream uint32, p []byte) []byte {
@@ -109,61 +109,61 @@ func appendFrame(b []byte, typ, flags byte, stream uint32, p []byte) []byte {
 }
 
 // Head appends block i of h.
-func (c *Conn) Head(stream uint32, h *Heads, i int, end bool) {
+func (c *Conn) QueueHeaders(stream uint32, h *HeaderBlocks, i int, end bool) {
 	flags := byte(flagEndHeaders)
 	if end {
 		flags |= flagEndStream
 	}
-	c.send(frameHeaders, flags, stream, c.block(h, i))
+	c.queueFrame(frameHeaders, flags, stream, c.encodedBlock(h, i))
 }
 
 // Data appends a part of a body, at most 16 KiB.
-func (c *Conn) Data(stream uint32, p []byte, end bool) {
+func (c *Conn) QueueData(stream uint32, p []byte, end bool) {
 	flags := byte(0)
 	if end {
 		flags = flagEndStream
 	}
-	c.send(frameData, flags, stream, p)
+	c.queueFrame(frameData, flags, stream, p)
 }
 
 // send appends a frame, or holds it back, and all after it, while the peer's window is shut.
-func (c *Conn) send(typ, flags byte, stream uint32, p []byte) {
+func (c *Conn) queueFrame(typ, flags byte, stream uint32, p []byte) {
 	switch {
-	case len(c.held) > 0 || typ == frameData && int64(len(p)) > c.window:
-		c.held = appendFrame(c.held, typ, flags, stream, p)
+	case len(c.blockedFrames) > 0 || typ == frameData && int64(len(p)) > c.sendWindow:
+		c.blockedFrames = appendFrame(c.blockedFrames, typ, flags, stream, p)
 		return
 	case typ == frameData:
-		c.window -= int64(len(p))
+		c.sendWindow -= int64(len(p))
 	}
-	c.out = appendFrame(c.out, typ, flags, stream, p)
+	c.writeBuf = appendFrame(c.writeBuf, typ, flags, stream, p)
 }
 
 // release sends what was held back, as far as the window goes.
-func (c *Conn) release() {
+func (c *Conn) releaseBlockedFrames() {
 	at := 0
-	for at < len(c.held) {
-		n, typ := frameLen(c.held[at:]), c.held[at+3]
+	for at < len(c.blockedFrames) {
+		n, typ := frameLen(c.blockedFrames[at:]), c.blockedFrames[at+3]
 		if typ == frameData {
-			if int64(n) > c.window {
+			if int64(n) > c.sendWindow {
 				break
 			}
-			c.window -= int64(n)
+			c.sendWindow -= int64(n)
 		}
-		c.out = append(c.out, c.held[at:at+headerLen+n]...)
-		at += headerLen + n
+		c.writeBuf = append(c.writeBuf, c.blockedFrames[at:at+frameHeaderLen+n]...)
+		at += frameHeaderLen + n
 	}
-	c.held = append(c.held[:0], c.held[at:]...)
+	c.blockedFrames = append(c.blockedFrames[:0], c.blockedFrames[at:]...)
 }
 
 func frameLen(b []byte) int { return int(b[0])<<16 | int(b[1])<<8 | int(b[2]) }
 
 // Flush writes what was appended.
 func (c *Conn) Flush() error {
-	if len(c.out) == 0 {
+	if len(c.writeBuf) == 0 {
 		return nil
 	}
-	_, err := c.rw.Write(c.out)
-	c.out = c.out[:0]
+	_, err := c.rw.Write(c.writeBuf)
+	c.writeBuf = c.writeBuf[:0]
 	return err
 }
 
@@ -174,19 +174,19 @@ func (c *Conn) Step(h Handler) error {
 		return err
 	}
 	// What has been read before is handled first: it may be all that comes.
-	if err := c.frames(h); err != nil {
+	if err := c.handleFrames(h); err != nil {
 		return err
 	}
-	if len(c.out) == 0 {
-		n, err := c.rw.Read(c.in[c.have:])
-		c.have += n
+	if len(c.writeBuf) == 0 {
+		n, err := c.rw.Read(c.readBuf[c.readLen:])
+		c.readLen += n
 		if err != nil {
-			if errors.Is(err, io.EOF) && c.have > 0 {
+			if errors.Is(err, io.EOF) && c.readLen > 0 {
 				return io.ErrUnexpectedEOF
 			}
 			return err
 		}
-		if err := c.frames(h); err != nil {
+		if err := c.handleFrames(h); err != nil {
 			return err
 		}
 	}
@@ -194,58 +194,58 @@ func (c *Conn) Step(h Handler) error {
 }
 
 // frames handles what has come whole.
-func (c *Conn) frames(h Handler) error {
-	b := c.in[:c.have]
-	if n := min(len(b), len(c.preface)); n > 0 {
-		if string(b[:n]) != c.preface[:n] {
+func (c *Conn) handleFrames(h Handler) error {
+	b := c.readBuf[:c.readLen]
+	if n := min(len(b), len(c.pendingPreface)); n > 0 {
+		if string(b[:n]) != c.pendingPreface[:n] {
 			return fmt.Errorf("h2lite: no preface: %q", b[:n])
 		}
-		b, c.preface = b[n:], c.preface[n:]
+		b, c.pendingPreface = b[n:], c.pendingPreface[n:]
 	}
-	for len(b) >= headerLen {
+	for len(b) >= frameHeaderLen {
 		n := frameLen(b)
-		if n > maxFrame {
+		if n > maxFrameSize {
 			return fmt.Errorf("h2lite: a frame of %d bytes", n)
 		}
-		if len(b) < headerLen+n {
+		if len(b) < frameHeaderLen+n {
 			break
 		}
-		if err := c.frame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1), b[headerLen:headerLen+n]); err != nil {
+		if err := c.handleFrame(h, b[3], b[4], binary.BigEndian.Uint32(b[5:])&(1<<31-1), b[frameHeaderLen:frameHeaderLen+n]); err != nil {
 			return err
 		}
-		b = b[headerLen+n:]
+		b = b[frameHeaderLen+n:]
 	}
-	c.have = copy(c.in, b)
-	if c.taken >= replenish {
-		c.out = appendFrame(c.out, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, c.taken))
-		c.taken = 0
+	c.readLen = copy(c.readBuf, b)
+	if c.unackedBytes >= windowUpdateThreshold {
+		c.writeBuf = appendFrame(c.writeBuf, frameWindowUpdate, 0, 0, binary.BigEndian.AppendUint32(nil, c.unackedBytes))
+		c.unackedBytes = 0
 	}
 	return nil
 }
 
-func (c *Conn) frame(h Handler, typ, flags byte, stream uint32, p []byte) error {
+func (c *Conn) handleFrame(h Handler, typ, flags byte, stream uint32, p []byte) error {
 	end := flags&flagEndStream != 0
 	switch typ {
 	case frameData:
-		c.taken += uint32(len(p)) //nolint:gosec // at most maxFrame
+		c.unackedBytes += uint32(len(p)) //nolint:gosec // at most maxFrame
 		p, err := unpad(flags, p, 0)
 		if err != nil {
 			return err
 		}
 		return h.OnData(stream, p, end)
 	case frameHeaders:
-		return c.onHeaders(h, flags, stream, p)
+		return c.handleHeaders(h, flags, stream, p)
 	case frameSettings:
-		return c.onSettings(flags, p)
+		return c.handleSettings(flags, p)
 	case framePing:
 		if flags&flagAck == 0 {
-			c.out = appendFrame(c.out, framePing, flagAck, 0, p)
+			c.writeBuf = appendFrame(c.writeBuf, framePing, flagAck, 0, p)
 		}
 		return nil
 	case frameWindowUpdate:
 		if len(p) == 4 && stream == 0 {
-			c.window += int64(binary.BigEndian.Uint32(p))
-			c.release()
+			c.sendWindow += int64(binary.BigEndian.Uint32(p))
+			c.releaseBlockedFrames()
 		}
 		return nil
 	case framePriority:
@@ -259,7 +259,7 @@ func (c *Conn) frame(h Handler, typ, flags byte, stream uint32, p []byte) error 
 	}
 }
 
-func (c *Conn) onHeaders(h Handler, flags byte, stream uint32, p []byte) error {
+func (c *Conn) handleHeaders(h Handler, flags byte, stream uint32, p []byte) error {
 	if flags&flagEndHeaders == 0 {
 		return errors.New("h2lite: a head of more than one frame")
 	}
@@ -278,7 +278,7 @@ func (c *Conn) onHeaders(h Handler, flags byte, stream uint32, p []byte) error {
 	if err := c.dec.Close(); err != nil {
 		return err
 	}
-	return h.OnHead(stream, c.fields, flags&flagEndStream != 0)
+	return h.OnHeaders(stream, c.fields, flags&flagEndStream != 0)
 }
 
 // unpad takes the padding off, and skip bytes before what is meant.
@@ -294,19 +294,19 @@ func unpad(flags byte, p []byte, skip int) ([]byte, error) {
 }
 
 // onSettings heeds what may change what this side does.
-func (c *Conn) onSettings(flags byte, p []byte) error {
+func (c *Conn) handleSettings(flags byte, p []byte) error {
 	if flags&flagAck != 0 {
 		return nil
 	}
 	for ; len(p) >= 6; p = p[6:] {
 		id, value := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
 		switch {
-		case id == settingTableSize && value < tableSize:
+		case id == settingTableSize && value < hpackTableSize:
 			return fmt.Errorf("h2lite: the peer's header table has %d bytes only", value)
-		case id == settingInitialWindow && value < maxFrame:
+		case id == settingInitialWindow && value < maxFrameSize:
 			return fmt.Errorf("h2lite: the peer's streams take %d bytes only", value)
 		}
 	}
-	c.out = appendFrame(c.out, frameSettings, flagAck, 0, nil)
+	c.writeBuf = appendFrame(c.writeBuf, frameSettings, flagAck, 0, nil)
 	return nil
 }

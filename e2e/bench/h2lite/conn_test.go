@@ -17,45 +17,45 @@ import (
 )
 
 // collect is a client that sends n requests, one after the other, and keeps what came.
-type collect struct {
-	t      *testing.T
-	c      *h2lite.Conn
-	heads  *h2lite.Heads
-	left   int
-	stream uint32
-	status []string
-	body   bytes.Buffer
+type collectingClient struct {
+	t         *testing.T
+	c         *h2lite.Conn
+	headers   *h2lite.HeaderBlocks
+	remaining int
+	stream    uint32
+	status    []string
+	body      bytes.Buffer
 }
 
-func (k *collect) next() {
-	if k.left--; k.left >= 0 {
+func (k *collectingClient) sendNext() {
+	if k.remaining--; k.remaining >= 0 {
 		k.stream += 2
-		k.c.Head(k.stream, k.heads, 0, false)
-		k.c.Data(k.stream, []byte("ping"), true)
+		k.c.QueueHeaders(k.stream, k.headers, 0, false)
+		k.c.QueueData(k.stream, []byte("ping"), true)
 	}
 }
 
-func (k *collect) OnHead(_ uint32, fields []hpack.HeaderField, end bool) error {
+func (k *collectingClient) OnHeaders(_ uint32, fields []hpack.HeaderField, end bool) error {
 	for _, f := range fields {
 		if f.Name == ":status" {
 			k.status = append(k.status, f.Value)
 		}
 	}
 	if end {
-		k.next()
+		k.sendNext()
 	}
 	return nil
 }
 
-func (k *collect) OnData(_ uint32, p []byte, end bool) error {
+func (k *collectingClient) OnData(_ uint32, p []byte, end bool) error {
 	k.body.Write(p)
 	if end {
-		k.next()
+		k.sendNext()
 	}
 	return nil
 }
 
-func pipe(t *testing.T) (client, server net.Conn) {
+func tcpPair(t *testing.T) (client, server net.Conn) {
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -76,7 +76,7 @@ func pipe(t *testing.T) (client, server net.Conn) {
 
 // The client against another implementation's server, with more bytes than the first window of the connection holds.
 func TestClientAgainstXNet(t *testing.T) {
-	client, server := pipe(t)
+	client, server := tcpPair(t)
 	const requests, size = 200, 1000
 	go (&http2.Server{}).ServeConn(server, &http2.ServeConnOpts{
 		Context: context.Background(), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -87,12 +87,12 @@ func TestClientAgainstXNet(t *testing.T) {
 			_, _ = w.Write(bytes.Repeat([]byte("x"), size))
 		}),
 	})
-	k := &collect{t: t, c: h2lite.NewClient(client), left: requests, stream: ^uint32(0), heads: h2lite.EncodeHeads([]hpack.HeaderField{
+	k := &collectingClient{t: t, c: h2lite.NewClient(client), remaining: requests, stream: ^uint32(0), headers: h2lite.EncodeHeaders([]hpack.HeaderField{
 		{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: "/x"}, {Name: ":authority", Value: "service"},
 		{Name: "x-long", Value: "some value"},
 	})}
-	k.next()
-	for k.left >= 0 {
+	k.sendNext()
+	for k.remaining >= 0 {
 		if err := k.c.Step(k); err != nil {
 			t.Fatal(err)
 		}
@@ -108,39 +108,39 @@ func TestClientAgainstXNet(t *testing.T) {
 }
 
 // answer is a server that answers in gRPC's form: head, data, trailers.
-type answer struct {
-	c     *h2lite.Conn
-	heads *h2lite.Heads
-	body  []byte
-	got   int
+type grpcStyleServer struct {
+	c             *h2lite.Conn
+	headers       *h2lite.HeaderBlocks
+	body          []byte
+	receivedBytes int
 }
 
-func (a *answer) OnHead(stream uint32, _ []hpack.HeaderField, end bool) error {
+func (a *grpcStyleServer) OnHeaders(stream uint32, _ []hpack.HeaderField, end bool) error {
 	if end {
 		a.reply(stream)
 	}
 	return nil
 }
 
-func (a *answer) OnData(stream uint32, p []byte, end bool) error {
-	a.got += len(p)
+func (a *grpcStyleServer) OnData(stream uint32, p []byte, end bool) error {
+	a.receivedBytes += len(p)
 	if end {
 		a.reply(stream)
 	}
 	return nil
 }
 
-func (a *answer) reply(stream uint32) {
-	a.c.Head(stream, a.heads, 0, false)
-	a.c.Data(stream, a.body, false)
-	a.c.Head(stream, a.heads, 1, true)
+func (a *grpcStyleServer) reply(stream uint32) {
+	a.c.QueueHeaders(stream, a.headers, 0, false)
+	a.c.QueueData(stream, a.body, false)
+	a.c.QueueHeaders(stream, a.headers, 1, true)
 }
 
 // The server against another implementation's client, which has answers under way at the same time and a window of 64 KiB only
 // for all of them.
 func TestServerAgainstXNet(t *testing.T) {
-	client, server := pipe(t)
-	a := &answer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000), heads: h2lite.EncodeHeads(
+	client, server := tcpPair(t)
+	a := &grpcStyleServer{c: h2lite.NewServer(server, nil), body: bytes.Repeat([]byte("y"), 9000), headers: h2lite.EncodeHeaders(
 		[]hpack.HeaderField{{Name: ":status", Value: "200"}, {Name: "content-type", Value: "application/grpc"}},
 		[]hpack.HeaderField{{Name: "grpc-status", Value: "0"}})}
 	go func() {
@@ -154,7 +154,7 @@ func TestServerAgainstXNet(t *testing.T) {
 	results := make(chan error)
 	const requests = 30
 	for range requests {
-		go func() { results <- oneAnswer(cc, len(a.body)) }()
+		go func() { results <- checkRoundTrip(cc, len(a.body)) }()
 	}
 	for range requests {
 		if err := <-results; err != nil {
@@ -163,7 +163,7 @@ func TestServerAgainstXNet(t *testing.T) {
 	}
 }
 
-func oneAnswer(cc *http2.ClientConn, size int) error {
+func checkRoundTrip(cc *http2.ClientConn, size int) error {
 	req, err := http.NewRequest(http.MethodPost, "http://service/x", bytes.NewReader(make([]byte, 100))) //nolint:noctx // the connection has a deadline
 	if err != nil {
 		return err

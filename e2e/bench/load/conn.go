@@ -23,22 +23,22 @@ import (
 )
 
 // Patience is how long one request may take. It is far above any answer of a proxy that is merely slow.
-const Patience = 30 * time.Second
+const RequestTimeout = 30 * time.Second
 
 // Target is a proxy and what is asked of it.
 type Target struct {
 	Addr      string      // of the HBONE port
 	TLS       *tls.Config // the client's
 	Authority string      // in CONNECT: VIP:port
-	Local     net.Addr    // the client's address; nil: any
-	Service   string      // the Host of the requests
+	LocalAddr net.Addr    // the client's address; nil: any
+	Host      string      // the Host of the requests
 	// CreditWhenRead makes a client that lets the proxy send on when its application has read a third of a window, as ztunnel does (package
 	// peer), and not when something has come: streams that nobody reads use up the connection's window. It costs the client more.
 	CreditWhenRead bool
 }
 
 // options of an HBONE client as ztunnel sets them (observed).
-func options() h2.Options {
+func h2Options() h2.Options {
 	return h2.Options{
 		InitialWindow: 4 << 20, ConnWindow: 16 << 20, MaxFrameSize: 1 << 20, MaxHeaderListSize: 16 << 10,
 		KeepaliveInterval: 10 * time.Second, Logger: slog.Default(),
@@ -47,30 +47,30 @@ func options() h2.Options {
 
 // Conn is an HBONE connection.
 type Conn struct {
-	target Target
-	h2     *h2.Conn
-	peer   *hbonepeer.Conn // in the place of h2, with CreditWhenRead
+	target   Target
+	h2       *h2.Conn
+	peerConn *hbonepeer.Conn // in the place of h2, with CreditWhenRead
 }
 
 // Dial connects to the proxy.
 func Dial(ctx context.Context, t Target) (*Conn, error) {
-	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.Local, Control: lateport}, Config: t.TLS}
+	d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: t.LocalAddr, Control: deferPortSelection}, Config: t.TLS}
 	raw, err := d.DialContext(ctx, "tcp", t.Addr)
 	if err != nil {
 		return nil, err
 	}
 	if t.CreditWhenRead {
-		c, err := hbonepeer.Client(raw)
-		return &Conn{target: t, peer: c}, err
+		c, err := hbonepeer.NewClientConn(raw)
+		return &Conn{target: t, peerConn: c}, err
 	}
-	c := &Conn{target: t, h2: h2.NewClient(raw, options())}
+	c := &Conn{target: t, h2: h2.NewClient(raw, h2Options())}
 	go func() { _ = c.h2.Serve() }() // its streams tell what went wrong
 	return c, nil
 }
 
 // lateport makes the kernel choose the local port when it knows the destination too. Otherwise a bound address gets a port that
 // no connection had in the last minute, and a row with a new connection for each request runs out of them.
-func lateport(_, _ string, c syscall.RawConn) error {
+func deferPortSelection(_, _ string, c syscall.RawConn) error {
 	var err error
 	return errors.Join(c.Control(func(fd uintptr) {
 		err = unix.SetsockoptInt(int(fd), unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1)
@@ -79,8 +79,8 @@ func lateport(_, _ string, c syscall.RawConn) error {
 
 // Close ends the connection and its tunnels.
 func (c *Conn) Close() {
-	if c.peer != nil {
-		c.peer.Close()
+	if c.peerConn != nil {
+		c.peerConn.Close()
 		return
 	}
 	c.h2.Close(nil)
@@ -88,18 +88,18 @@ func (c *Conn) Close() {
 }
 
 // Tunnel opens a tunnel, with the headers that ztunnel sends with CONNECT.
-func (c *Conn) Tunnel() (*Tunnel, error) {
+func (c *Conn) OpenTunnel() (*Tunnel, error) {
 	fields := [][2]string{
 		{"baggage", "k8s.cluster.name=Kubernetes,k8s.namespace.name=default,k8s.deployment.name=client,service.name=client,service.version=v1"},
-		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Service},
+		{"forwarded", `for="10.244.0.9:41234";host=` + c.target.Host},
 		{"traceparent", "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00"},
 	}
-	if c.peer != nil {
-		s, err := c.peer.Connect(c.target.Authority, fields...)
+	if c.peerConn != nil {
+		s, err := c.peerConn.Connect(c.target.Authority, fields...)
 		if err != nil {
 			return nil, err
 		}
-		return &Tunnel{s: peerStream{s}}, nil
+		return &Tunnel{stream: peerStream{s}}, nil
 	}
 	s, err := c.h2.Open()
 	if err != nil {
@@ -117,152 +117,152 @@ func (c *Conn) Tunnel() (*Tunnel, error) {
 		if err != nil {
 			return nil, fmt.Errorf("CONNECT %s: %w", c.target.Authority, err)
 		}
-		if h.Informational() {
+		if h.IsInformational() {
 			continue
 		}
 		if h.Status != 200 || end {
 			s.Reset(message.Cancel)
 			return nil, fmt.Errorf("CONNECT %s: status %d", c.target.Authority, h.Status)
 		}
-		return &Tunnel{s: s}, nil
+		return &Tunnel{stream: s}, nil
 	}
 }
 
 // Request is an HTTP/1.1 request and the answer that it must get.
 type Request struct {
-	Bytes  []byte
-	Status int
-	Length int64
+	Raw        []byte
+	WantStatus int
+	WantLength int64
 	// Body is what the answer must contain; nil: only its length is checked.
-	Body []byte
+	WantBody []byte
 	// Rate bounds how fast the body is read, in bytes per second; 0: no bound.
-	Rate int64
+	ReadRate int64
 }
 
 // Get is a GET of path that must be answered with 200 and so many bytes.
 func (t Target) Get(path string, length int64) *Request {
-	return t.request("GET", path, 200, length, nil)
+	return t.newRequest("GET", path, 200, length, nil)
 }
 
 // denied is what Envoy says to a request that policy refuses.
-const denied = "RBAC: access denied"
+const deniedBody = "RBAC: access denied"
 
 // Refused is a POST that policy must refuse in Envoy's words.
-func (t Target) Refused(path string) *Request {
-	return t.request("POST", path, 403, int64(len(denied)), []byte(denied))
+func (t Target) DeniedPost(path string) *Request {
+	return t.newRequest("POST", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
 // RefusedGet is a GET that policy must refuse.
-func (t Target) RefusedGet(path string) *Request {
-	return t.request("GET", path, 403, int64(len(denied)), []byte(denied))
+func (t Target) DeniedGet(path string) *Request {
+	return t.newRequest("GET", path, 403, int64(len(deniedBody)), []byte(deniedBody))
 }
 
 // Upload is a POST with so many bytes, which must be answered as usual.
 func (t Target) Upload(size int64) *Request {
-	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\ncontent-length: %d\r\n\r\n", t.Service, size)
-	return &Request{Bytes: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), Status: 200, Length: backend.BodyLength}
+	head := fmt.Sprintf("POST /upload HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\ncontent-length: %d\r\n\r\n", t.Host, size)
+	return &Request{Raw: append([]byte(head), bytes.Repeat([]byte("u"), int(size))...), WantStatus: 200, WantLength: backend.BodyLength}
 }
 
 // AddField adds a field, "name: value", to the request's head.
-func (r *Request) AddField(field string) {
-	r.Bytes = bytes.Replace(r.Bytes, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
+func (r *Request) AddHeader(field string) {
+	r.Raw = bytes.Replace(r.Raw, crlfcrlf, []byte("\r\n"+field+"\r\n\r\n"), 1)
 }
 
-func (t Target) request(method, path string, status int, length int64, body []byte) *Request {
+func (t Target) newRequest(method, path string, status int, length int64, body []byte) *Request {
 	length0 := ""
 	if method == "POST" {
 		length0 = "content-length: 0\r\n"
 	}
 	return &Request{
-		Bytes:  fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method, path, t.Service, length0),
-		Status: status, Length: length, Body: body,
+		Raw:        fmt.Appendf(nil, "%s %s HTTP/1.1\r\nhost: %s\r\nuser-agent: bench\r\naccept: */*\r\n%s\r\n", method, path, t.Host, length0),
+		WantStatus: status, WantLength: length, WantBody: body,
 	}
 }
 
 // Tunnel is a tunnel with an HTTP/1.1 connection inside. One goroutine uses it.
 type Tunnel struct {
-	s   stream
-	buf []byte
+	stream tunnelStream
+	buf    []byte
 }
 
 // headLimit is more than any proxy's answer needs.
-const headLimit = 2048
+const maxResponseHeaderBytes = 2048
 
 // Do sends a request and takes the whole answer.
 func (t *Tunnel) Do(r *Request) error {
-	first, err := t.ask(r)
+	first, err := t.sendAndReadHeaders(r)
 	if err != nil {
 		return err
 	}
-	return t.body(r, first)
+	return t.readBody(r, first)
 }
 
 // Hold sends a request and reads no more of the answer than its head.
-func (t *Tunnel) Hold(r *Request) error {
-	_, err := t.ask(r)
+func (t *Tunnel) DoAndStall(r *Request) error {
+	_, err := t.sendAndReadHeaders(r)
 	return err
 }
 
 // ask sends a request and takes the answer's head. It returns what has come of the body with it.
-func (t *Tunnel) ask(r *Request) (first []byte, err error) {
-	if _, err := t.s.Write(r.Bytes); err != nil {
+func (t *Tunnel) sendAndReadHeaders(r *Request) (first []byte, err error) {
+	if _, err := t.stream.Write(r.Raw); err != nil {
 		return nil, err
 	}
 	if t.buf == nil {
-		t.buf = make([]byte, headLimit)
+		t.buf = make([]byte, maxResponseHeaderBytes)
 	}
 	have, end := 0, -1
 	for end < 0 {
 		if have == len(t.buf) {
-			return nil, fmt.Errorf("an answer's head of more than %d bytes", headLimit)
+			return nil, fmt.Errorf("an answer's head of more than %d bytes", maxResponseHeaderBytes)
 		}
-		n, err := t.s.Read(t.buf[have:])
+		n, err := t.stream.Read(t.buf[have:])
 		have += n
 		if err != nil {
 			return nil, fmt.Errorf("within the answer's head %q: %w", t.buf[:have], noEOF(err))
 		}
 		end = bytes.Index(t.buf[:have], crlfcrlf)
 	}
-	status, length, err := parseHead(t.buf[:end])
+	status, length, err := parseResponseHeader(t.buf[:end])
 	if err != nil {
 		return nil, err
 	}
-	if status != r.Status || length != r.Length {
-		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.Status, r.Length, t.buf[:have])
+	if status != r.WantStatus || length != r.WantLength {
+		return nil, fmt.Errorf("answer %d with %d bytes, want %d with %d: %q", status, length, r.WantStatus, r.WantLength, t.buf[:have])
 	}
 	return t.buf[end+len(crlfcrlf) : have], nil
 }
 
 // body takes the rest of the answer, of which first has come already.
-func (t *Tunnel) body(r *Request, first []byte) error {
-	if int64(len(first)) > r.Length {
-		return fmt.Errorf("%d bytes after the answer's end", int64(len(first))-r.Length)
+func (t *Tunnel) readBody(r *Request, first []byte) error {
+	if int64(len(first)) > r.WantLength {
+		return fmt.Errorf("%d bytes after the answer's end", int64(len(first))-r.WantLength)
 	}
-	if r.Body != nil {
+	if r.WantBody != nil {
 		got := bytes.Clone(first)
-		rest := make([]byte, r.Length-int64(len(first)))
-		if _, err := io.ReadFull(t.s, rest); err != nil {
+		rest := make([]byte, r.WantLength-int64(len(first)))
+		if _, err := io.ReadFull(t.stream, rest); err != nil {
 			return fmt.Errorf("within the answer's body: %w", noEOF(err))
 		}
-		if got = append(got, rest...); !bytes.Equal(got, r.Body) {
-			return fmt.Errorf("answer %q, want %q", got, r.Body)
+		if got = append(got, rest...); !bytes.Equal(got, r.WantBody) {
+			return fmt.Errorf("answer %q, want %q", got, r.WantBody)
 		}
 		return nil
 	}
-	left := r.Length - int64(len(first))
+	left := r.WantLength - int64(len(first))
 	buf := t.buf
 	if left > int64(len(buf)) {
 		buf = make([]byte, 64<<10)
 	}
 	began := time.Now()
 	for left > 0 {
-		n, err := t.s.Read(buf[:min(left, int64(len(buf)))])
+		n, err := t.stream.Read(buf[:min(left, int64(len(buf)))])
 		left -= int64(n)
 		if err != nil {
 			return fmt.Errorf("%d bytes before the answer's end: %w", left, noEOF(err))
 		}
-		if r.Rate > 0 {
-			due := time.Duration(float64(r.Length-left) / float64(r.Rate) * float64(time.Second))
+		if r.ReadRate > 0 {
+			due := time.Duration(float64(r.WantLength-left) / float64(r.ReadRate) * float64(time.Second))
 			time.Sleep(due - time.Since(began))
 		}
 	}
@@ -271,14 +271,14 @@ func (t *Tunnel) body(r *Request, first []byte) error {
 
 // Echo sends a message and takes it back.
 func (t *Tunnel) Echo(message []byte) error {
-	if _, err := t.s.Write(message); err != nil {
+	if _, err := t.stream.Write(message); err != nil {
 		return err
 	}
 	if len(t.buf) < len(message) {
 		t.buf = make([]byte, len(message))
 	}
 	got := t.buf[:len(message)]
-	if _, err := io.ReadFull(t.s, got); err != nil {
+	if _, err := io.ReadFull(t.stream, got); err != nil {
 		return noEOF(err)
 	}
 	if !bytes.Equal(got, message) {
@@ -289,22 +289,22 @@ func (t *Tunnel) Echo(message []byte) error {
 
 // Close ends the tunnel as a client does that has had its answer, and waits for the proxy to end it too.
 func (t *Tunnel) Close() error {
-	if err := t.s.CloseWrite(nil); err != nil {
+	if err := t.stream.CloseWrite(nil); err != nil {
 		return err
 	}
 	var b [1]byte
-	switch n, err := t.s.Read(b[:]); {
+	switch n, err := t.stream.Read(b[:]); {
 	case n > 0:
 		return errors.New("bytes after the last answer")
 	case errors.Is(err, io.EOF):
 		return nil
 	default:
-		return orderly(err)
+		return ignoreBenignReset(err)
 	}
 }
 
 // orderly takes the error of a tunnel in which nothing was under way any more: the proxy may have ended it by a reset.
-func orderly(err error) error {
+func ignoreBenignReset(err error) error {
 	var reset *message.ResetError
 	if errors.As(err, &reset) && reset.Remote && (reset.Code == message.NoError || reset.Code == message.Cancel) {
 		return nil
@@ -317,7 +317,7 @@ func orderly(err error) error {
 }
 
 // Reset gives the tunnel up.
-func (t *Tunnel) Reset() { t.s.Reset(message.Cancel) }
+func (t *Tunnel) Reset() { t.stream.Reset(message.Cancel) }
 
 func noEOF(err error) error {
 	if errors.Is(err, io.EOF) {
@@ -327,12 +327,12 @@ func noEOF(err error) error {
 }
 
 var (
-	crlfcrlf      = []byte("\r\n\r\n")
-	contentLength = []byte("content-length:")
+	crlfcrlf            = []byte("\r\n\r\n")
+	contentLengthPrefix = []byte("content-length:")
 )
 
 // parseHead reads status and content-length of a head, which is all that is needed.
-func parseHead(h []byte) (status int, length int64, err error) {
+func parseResponseHeader(h []byte) (status int, length int64, err error) {
 	line, rest, _ := bytes.Cut(h, crlfcrlf[:2])
 	if len(line) < 12 || !bytes.HasPrefix(line, []byte("HTTP/1.1 ")) {
 		return 0, 0, fmt.Errorf("status line %q", line)
@@ -342,8 +342,8 @@ func parseHead(h []byte) (status int, length int64, err error) {
 	}
 	for len(rest) > 0 {
 		line, rest, _ = bytes.Cut(rest, crlfcrlf[:2])
-		if len(line) > len(contentLength) && bytes.EqualFold(line[:len(contentLength)], contentLength) {
-			length, err = strconv.ParseInt(string(bytes.TrimSpace(line[len(contentLength):])), 10, 64)
+		if len(line) > len(contentLengthPrefix) && bytes.EqualFold(line[:len(contentLengthPrefix)], contentLengthPrefix) {
+			length, err = strconv.ParseInt(string(bytes.TrimSpace(line[len(contentLengthPrefix):])), 10, 64)
 			return status, length, err
 		}
 	}

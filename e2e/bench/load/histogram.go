@@ -9,21 +9,21 @@ import (
 // Histogram counts durations with a relative error of less than 1 %: 128 buckets for each power of two of nanoseconds. The zero
 // value is empty and ready. It is safe for concurrent use.
 type Histogram struct {
-	buckets [(64 - subBits) << subBits]atomic.Uint64
+	buckets [(64 - subBucketBits) << subBucketBits]atomic.Uint64
 	count   atomic.Uint64
 }
 
-const subBits = 7 // 2^7 buckets per power of two: 1/128 < 1 %
+const subBucketBits = 7 // 2^7 buckets per power of two: 1/128 < 1 %
 
 func bucketOf(ns uint64) int {
-	shift := max(bits.Len64(ns)-subBits-1, 0)
-	return shift<<subBits + int(ns>>shift) //nolint:gosec // less than 2^(subBits+1)
+	shift := max(bits.Len64(ns)-subBucketBits-1, 0)
+	return shift<<subBucketBits + int(ns>>shift) //nolint:gosec // less than 2^(subBits+1)
 }
 
 // upper is the largest value of a bucket.
-func upper(bucket int) uint64 {
-	shift := max(bucket>>subBits-1, 0)
-	return uint64(bucket-shift<<subBits+1)<<shift - 1 //nolint:gosec // not negative
+func bucketMax(bucket int) uint64 {
+	shift := max(bucket>>subBucketBits-1, 0)
+	return uint64(bucket-shift<<subBucketBits+1)<<shift - 1 //nolint:gosec // not negative
 }
 
 // Add counts d; a negative one counts as 0.
@@ -54,5 +54,5 @@ func (h *Histogram) Quantile(q float64) time.Duration {
 	if sum == 0 {
 		return 0
 	}
-	return time.Duration(upper(last)) //nolint:gosec // fits: it came from a Duration
+	return time.Duration(bucketMax(last)) //nolint:gosec // fits: it came from a Duration
 }

@@ -15,81 +15,81 @@ import (
 )
 
 // Message is a request in HTTP/2 and the answer that it must get.
-type Message struct {
-	Name   string // for errors
-	Heads  *h2lite.Heads
-	Body   []byte // nil: the head ends the stream
-	Status string
-	Length int // of the answer's body
+type HTTP2Request struct {
+	Name       string // for errors
+	Headers    *h2lite.HeaderBlocks
+	Body       []byte // nil: the head ends the stream
+	WantStatus string
+	WantLength int // of the answer's body
 	// GRPC is the grpc-status that the answer must have; "": it must have none.
-	GRPC string
+	WantGRPCStatus string
 }
 
 // HTTP2Get is [Target.Get] in HTTP/2.
-func (t Target) HTTP2Get(path string, length int) *Message {
-	return &Message{Name: "GET " + path, Heads: t.heads("GET", path), Status: "200", Length: length}
+func (t Target) HTTP2Get(path string, length int) *HTTP2Request {
+	return &HTTP2Request{Name: "GET " + path, Headers: t.encodeHeaders("GET", path), WantStatus: "200", WantLength: length}
 }
 
 // HTTP2Refused is [Target.Refused] in HTTP/2.
-func (t Target) HTTP2Refused(method, path string) *Message {
-	return &Message{Name: method + " " + path, Heads: t.heads(method, path), Status: "403", Length: len(denied)}
+func (t Target) HTTP2Denied(method, path string) *HTTP2Request {
+	return &HTTP2Request{Name: method + " " + path, Headers: t.encodeHeaders(method, path), WantStatus: "403", WantLength: len(deniedBody)}
 }
 
 // Unary is a gRPC call of a method with a message of so many bytes, the prefix not included.
-func (t Target) Unary(method string, sent, received int) *Message {
-	return &Message{
-		Name: method, Heads: t.heads("POST", method, grpcFields...), Body: backend.GRPCMessage(sent),
-		Status: "200", Length: backend.GRPCPrefix + received, GRPC: "0",
+func (t Target) UnaryCall(method string, sent, received int) *HTTP2Request {
+	return &HTTP2Request{
+		Name: method, Headers: t.encodeHeaders("POST", method, grpcHeaders...), Body: backend.GRPCMessage(sent),
+		WantStatus: "200", WantLength: backend.GRPCPrefixLength + received, WantGRPCStatus: "0",
 	}
 }
 
 // grpcFields are what a gRPC client adds.
-var grpcFields = []hpack.HeaderField{{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"}}
+var grpcHeaders = []hpack.HeaderField{{Name: "content-type", Value: "application/grpc"}, {Name: "te", Value: "trailers"}}
 
-func (t Target) heads(method, path string, more ...hpack.HeaderField) *h2lite.Heads {
-	return h2lite.EncodeHeads(append([]hpack.HeaderField{
-		{Name: ":method", Value: method}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path}, {Name: ":authority", Value: t.Service},
+func (t Target) encodeHeaders(method, path string, more ...hpack.HeaderField) *h2lite.HeaderBlocks {
+	return h2lite.EncodeHeaders(append([]hpack.HeaderField{
+		{Name: ":method", Value: method}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: path}, {Name: ":authority", Value: t.Host},
 		{Name: "user-agent", Value: "bench"},
 	}, more...))
 }
 
 // Inner is an HTTP/2 connection in a tunnel. One goroutine uses it, with any number of streams.
-type Inner struct {
+type HTTP2Conn struct {
 	*h2lite.Conn
-	tunnel  *Tunnel
-	message *Message
-	next    uint32 // number of the next stream
-	open    map[uint32]*exchange
-	done    func(*exchange)
+	tunnel       *Tunnel
+	request      *HTTP2Request
+	nextStreamID uint32 // number of the next stream
+	openStreams  map[uint32]*streamState
+	onDone       func(*streamState)
 }
 
 // exchange is one request under way.
-type exchange struct {
-	began  time.Time
-	status string
-	grpc   string
-	length int
+type streamState struct {
+	startTime  time.Time
+	status     string
+	grpcStatus string
+	length     int
 }
 
 // HTTP2 begins an HTTP/2 connection with prior knowledge in a new tunnel.
-func (t *Tunnel) HTTP2() *Inner {
-	return &Inner{Conn: h2lite.NewClient(t.s), tunnel: t, next: 1, open: map[uint32]*exchange{}}
+func (t *Tunnel) StartHTTP2() *HTTP2Conn {
+	return &HTTP2Conn{Conn: h2lite.NewClient(t.stream), tunnel: t, nextStreamID: 1, openStreams: map[uint32]*streamState{}}
 }
 
 // Close ends the tunnel after the last answer, and waits for the proxy to end it too, which may say goodbye before.
-func (c *Inner) Close() error {
-	if err := c.tunnel.s.CloseWrite(nil); err != nil {
+func (c *HTTP2Conn) Close() error {
+	if err := c.tunnel.stream.CloseWrite(nil); err != nil {
 		return err
 	}
-	_, err := io.Copy(io.Discard, c.tunnel.s)
-	return orderly(err)
+	_, err := io.Copy(io.Discard, c.tunnel.stream)
+	return ignoreBenignReset(err)
 }
 
 // Do sends a message and takes the whole answer.
-func (c *Inner) Do(m *Message) error {
-	c.begin(m, func(*exchange) {})
-	c.start(&exchange{})
-	for len(c.open) > 0 {
+func (c *HTTP2Conn) Do(m *HTTP2Request) error {
+	c.setRequest(m, func(*streamState) {})
+	c.startStream(&streamState{})
+	for len(c.openStreams) > 0 {
 		if err := c.Step(c); err != nil {
 			return fmt.Errorf("%s: %w", m.Name, noEOF(err))
 		}
@@ -97,23 +97,25 @@ func (c *Inner) Do(m *Message) error {
 	return nil
 }
 
-func (c *Inner) begin(m *Message, done func(*exchange)) { c.message, c.done = m, done }
+func (c *HTTP2Conn) setRequest(m *HTTP2Request, done func(*streamState)) {
+	c.request, c.onDone = m, done
+}
 
 // start sends the message on a new stream; e is memory for it.
-func (c *Inner) start(e *exchange) {
-	*e = exchange{began: time.Now()}
-	c.open[c.next] = e
-	m := c.message
-	c.Head(c.next, m.Heads, 0, m.Body == nil)
+func (c *HTTP2Conn) startStream(e *streamState) {
+	*e = streamState{startTime: time.Now()}
+	c.openStreams[c.nextStreamID] = e
+	m := c.request
+	c.QueueHeaders(c.nextStreamID, m.Headers, 0, m.Body == nil)
 	if m.Body != nil {
-		c.Data(c.next, m.Body, true)
+		c.QueueData(c.nextStreamID, m.Body, true)
 	}
-	c.next += 2
+	c.nextStreamID += 2
 }
 
 // OnHead implements [h2lite.Handler].
-func (c *Inner) OnHead(stream uint32, fields []hpack.HeaderField, end bool) error {
-	e := c.open[stream]
+func (c *HTTP2Conn) OnHeaders(stream uint32, fields []hpack.HeaderField, end bool) error {
+	e := c.openStreams[stream]
 	if e == nil {
 		return fmt.Errorf("a head on stream %d, which is not open", stream)
 	}
@@ -122,62 +124,62 @@ func (c *Inner) OnHead(stream uint32, fields []hpack.HeaderField, end bool) erro
 		case ":status":
 			e.status = f.Value
 		case "grpc-status":
-			e.grpc = f.Value
+			e.grpcStatus = f.Value
 		}
 	}
 	if end {
-		return c.finish(stream, e)
+		return c.finishStream(stream, e)
 	}
 	return nil
 }
 
 // OnData implements [h2lite.Handler].
-func (c *Inner) OnData(stream uint32, p []byte, end bool) error {
-	e := c.open[stream]
+func (c *HTTP2Conn) OnData(stream uint32, p []byte, end bool) error {
+	e := c.openStreams[stream]
 	if e == nil {
 		return fmt.Errorf("data on stream %d, which is not open", stream)
 	}
 	e.length += len(p)
 	if end {
-		return c.finish(stream, e)
+		return c.finishStream(stream, e)
 	}
 	return nil
 }
 
-func (c *Inner) finish(stream uint32, e *exchange) error {
-	m := c.message
-	if e.status != m.Status || e.length != m.Length || e.grpc != m.GRPC {
-		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.length) + " bytes and grpc-status " + strconv.Quote(e.grpc) +
-			", want " + m.Status + " with " + strconv.Itoa(m.Length) + " and " + strconv.Quote(m.GRPC))
+func (c *HTTP2Conn) finishStream(stream uint32, e *streamState) error {
+	m := c.request
+	if e.status != m.WantStatus || e.length != m.WantLength || e.grpcStatus != m.WantGRPCStatus {
+		return errors.New("answer " + e.status + " with " + strconv.Itoa(e.length) + " bytes and grpc-status " + strconv.Quote(e.grpcStatus) +
+			", want " + m.WantStatus + " with " + strconv.Itoa(m.WantLength) + " and " + strconv.Quote(m.WantGRPCStatus))
 	}
-	delete(c.open, stream)
-	c.done(e)
+	delete(c.openStreams, stream)
+	c.onDone(e)
 	return nil
 }
 
 // Inners begins an HTTP/2 connection in each of so many tunnels on each connection, and sends m once on each, few at a time.
-func Inners(ctx context.Context, conns []*Conn, each int, m *Message) ([]*Inner, error) {
-	return perTunnel(ctx, conns, each, func(t *Tunnel) (*Inner, error) {
-		c := t.HTTP2()
+func OpenHTTP2Conns(ctx context.Context, conns []*Conn, each int, m *HTTP2Request) ([]*HTTP2Conn, error) {
+	return openClients(ctx, conns, each, func(t *Tunnel) (*HTTP2Conn, error) {
+		c := t.StartHTTP2()
 		return c, c.Do(m)
 	})
 }
 
 // Streams runs a closed loop on HTTP/2 connections: each has so many streams under way at any time.
-func Streams(ctx context.Context, inners []*Inner, each int, m *Message, w Window) (*Result, error) {
+func RunStreamLoop(ctx context.Context, inners []*HTTP2Conn, each int, m *HTTP2Request, w Window) (*Result, error) {
 	run := newRun()
 	for _, c := range inners {
-		c.begin(m, func(e *exchange) {
-			run.record(&run.latency, time.Since(e.began))
-			if run.going() {
-				c.start(e)
+		c.setRequest(m, func(e *streamState) {
+			run.record(&run.latency, time.Since(e.startTime))
+			if run.isRunning() {
+				c.startStream(e)
 			}
 		})
 		for range each {
-			c.start(&exchange{})
+			c.startStream(&streamState{})
 		}
 		run.workers.Go(func() {
-			for len(c.open) > 0 {
+			for len(c.openStreams) > 0 {
 				if err := c.Step(c); err != nil {
 					run.fail(fmt.Errorf("%s: %w", m.Name, noEOF(err)))
 					return
@@ -185,5 +187,5 @@ func Streams(ctx context.Context, inners []*Inner, each int, m *Message, w Windo
 			}
 		})
 	}
-	return run.drive(ctx, w)
+	return run.runPhases(ctx, w)
 }

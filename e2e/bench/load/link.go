@@ -15,12 +15,12 @@ type Link struct {
 	Delay time.Duration // one way
 	Rate  float64       // bytes per second, each way
 
-	to       string
-	listener net.Listener
-	mu       sync.Mutex
-	conns    []net.Conn
-	closed   bool
-	running  sync.WaitGroup
+	serverAddr string
+	listener   net.Listener
+	mu         sync.Mutex
+	conns      []net.Conn
+	closed     bool
+	running    sync.WaitGroup
 }
 
 // NewLink listens at addr for connections to a server. Close ends them.
@@ -29,7 +29,7 @@ func NewLink(addr, to string, delay time.Duration, rate float64) (*Link, error) 
 	if err != nil {
 		return nil, err
 	}
-	l := &Link{Delay: delay, Rate: rate, to: to, listener: listener}
+	l := &Link{Delay: delay, Rate: rate, serverAddr: to, listener: listener}
 	l.running.Go(l.serve)
 	return l, nil
 }
@@ -56,8 +56,8 @@ func (l *Link) serve() {
 			return
 		}
 		local, _ := near.RemoteAddr().(*net.TCPAddr)
-		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: lateport}
-		far, err := d.Dial("tcp", l.to)
+		d := net.Dialer{LocalAddr: &net.TCPAddr{IP: local.IP}, Control: deferPortSelection}
+		far, err := d.Dial("tcp", l.serverAddr)
 		if err != nil {
 			_ = near.Close() // its client sees the end
 			continue
@@ -68,45 +68,45 @@ func (l *Link) serve() {
 			_, _ = near.Close(), far.Close()
 		}
 		l.mu.Unlock()
-		l.running.Go(func() { l.carry(far, near) })
-		l.running.Go(func() { l.carry(near, far) })
+		l.running.Go(func() { l.relay(far, near) })
+		l.running.Go(func() { l.relay(near, far) })
 	}
 }
 
 // piece is what was read at once.
-type piece struct {
-	memory *[pieceSize]byte
-	n      int
-	due    time.Time
+type delayedChunk struct {
+	buf *[chunkSize]byte
+	n   int
+	due time.Time
 }
 
-const pieceSize = 64 << 10
+const chunkSize = 64 << 10
 
 // carry takes one direction. It reads no faster than the rate, so that what is under way is what a link of that length holds.
-func (l *Link) carry(to, from net.Conn) {
-	inside := int(l.Rate*l.Delay.Seconds())/pieceSize*2 + 16
-	under, free := make(chan piece, inside*8), sync.Pool{New: func() any { return new([pieceSize]byte) }}
+func (l *Link) relay(to, from net.Conn) {
+	chunksInFlight := int(l.Rate*l.Delay.Seconds())/chunkSize*2 + 16
+	inFlight, free := make(chan delayedChunk, chunksInFlight*8), sync.Pool{New: func() any { return new([chunkSize]byte) }}
 	l.running.Go(func() {
-		for p := range under {
+		for p := range inFlight {
 			time.Sleep(time.Until(p.due))
-			_, _ = to.Write(p.memory[:p.n]) // after an error the other direction ends, too
-			free.Put(p.memory)
+			_, _ = to.Write(p.buf[:p.n]) // after an error the other direction ends, too
+			free.Put(p.buf)
 		}
 		if c, ok := to.(interface{ CloseWrite() error }); ok {
 			_ = c.CloseWrite()
 		}
 	})
-	defer close(under)
+	defer close(inFlight)
 	sent := time.Now() // when what was read has left for the other end
 	for {
-		b := free.Get().(*[pieceSize]byte)
+		b := free.Get().(*[chunkSize]byte)
 		n, err := from.Read(b[:])
 		if now := time.Now(); sent.Before(now) {
 			sent = now
 		}
 		if n > 0 {
 			sent = sent.Add(time.Duration(float64(n) / l.Rate * float64(time.Second)))
-			under <- piece{b, n, sent.Add(l.Delay)}
+			inFlight <- delayedChunk{b, n, sent.Add(l.Delay)}
 		}
 		if err != nil {
 			if !errors.Is(err, io.EOF) {

@@ -13,7 +13,7 @@ import (
 )
 
 // The load can speak to the backend without a proxy between them; what comes out is what both cost by themselves.
-func direct(t *testing.T) (load.Target, *backend.Server) {
+func startBackend(t *testing.T) (load.Target, *backend.Server) {
 	t.Helper()
 	ca, err := testmesh.NewCA()
 	if err != nil {
@@ -27,15 +27,15 @@ func direct(t *testing.T) (load.Target, *backend.Server) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := backend.Start("127.0.0.1:0", "127.0.0.2:8080", pod.TLS(client.SPIFFE))
+	b, err := backend.Start("127.0.0.1:0", "127.0.0.2:8080", pod.TLSConfig(client.SPIFFE))
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(b.Close)
-	return load.Target{Addr: b.Addr(), TLS: client.TLS(pod.SPIFFE), Authority: "127.0.0.2:8080", Service: "helloworld"}, b
+	return load.Target{Addr: b.Addr(), TLS: client.TLSConfig(pod.SPIFFE), Authority: "127.0.0.2:8080", Host: "helloworld"}, b
 }
 
-func dial(t *testing.T, target load.Target, conns, each int) ([]*load.Conn, []*load.Tunnel) {
+func dialTunnels(t *testing.T, target load.Target, conns, each int) ([]*load.Conn, []*load.Tunnel) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
@@ -44,18 +44,18 @@ func dial(t *testing.T, target load.Target, conns, each int) ([]*load.Conn, []*l
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { load.CloseAll(cs) })
-	ts, err := load.Tunnels(ctx, cs, each, target.Get("/", backend.BodyLength))
+	ts, err := load.OpenTunnels(ctx, cs, each, target.Get("/", backend.BodyLength))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return cs, ts
 }
 
-func TestClosedLoopCountsWhatTheBackendAnswered(t *testing.T) {
-	target, b := direct(t)
-	_, tunnels := dial(t, target, 2, 10)
+func TestClosedLoopCountMatchesBackend(t *testing.T) {
+	target, b := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 2, 10)
 	before := b.Requests()
-	r, err := load.Closed(context.Background(), tunnels, target.Get("/", backend.BodyLength), load.Window{Measure: 300 * time.Millisecond})
+	r, err := load.RunClosedLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength), load.Window{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,26 +72,26 @@ func TestClosedLoopCountsWhatTheBackendAnswered(t *testing.T) {
 }
 
 func TestOpenLoopKeepsItsRate(t *testing.T) {
-	target, _ := direct(t)
-	_, tunnels := dial(t, target, 2, 10)
-	r, err := load.Open(context.Background(), tunnels, target.Get("/", backend.BodyLength), 1000,
-		load.Window{Warm: 100 * time.Millisecond, Measure: time.Second})
+	target, _ := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 2, 10)
+	r, err := load.RunOpenLoop(context.Background(), tunnels, target.Get("/", backend.BodyLength), 1000,
+		load.Window{Warmup: 100 * time.Millisecond, Duration: time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if rate := r.Rate(); rate < 950 || rate > 1050 {
-		t.Errorf("%.0f requests per second, want 1000; late p50 %v", rate, r.Late.Quantile(0.5))
+		t.Errorf("%.0f requests per second, want 1000; late p50 %v", rate, r.ScheduleDelay.Quantile(0.5))
 	}
 }
 
 // A backend that takes long for one answer: requests that became due meanwhile have waited, though they were sent late.
-func TestOpenLoopCountsWaitingBeforeSending(t *testing.T) {
-	target, _ := direct(t)
-	_, tunnels := dial(t, target, 1, 1)
+func TestOpenLoopLatencyIncludesQueueing(t *testing.T) {
+	target, _ := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 1, 1)
 	slow := target.Get("/bytes/20000", 20000)
-	slow.Rate = 100_000 // 200 ms for each answer, four times the distance of requests
+	slow.ReadRate = 100_000 // 200 ms for each answer, four times the distance of requests
 	// After the warm-up each answer is one that has waited, however few of them a busy machine gives.
-	r, err := load.Open(context.Background(), tunnels, slow, 20, load.Window{Warm: 1200 * time.Millisecond, Measure: 2 * time.Second})
+	r, err := load.RunOpenLoop(context.Background(), tunnels, slow, 20, load.Window{Warmup: 1200 * time.Millisecond, Duration: 2 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -101,9 +101,9 @@ func TestOpenLoopCountsWaitingBeforeSending(t *testing.T) {
 }
 
 func TestChurnOpensATunnelForEachRequest(t *testing.T) {
-	target, b := direct(t)
-	conns, _ := dial(t, target, 1, 0)
-	r, err := load.Churn(context.Background(), conns, 10, target.Get("/", backend.BodyLength), load.Window{Measure: 200 * time.Millisecond})
+	target, b := startBackend(t)
+	conns, _ := dialTunnels(t, target, 1, 0)
+	r, err := load.RunTunnelChurn(context.Background(), conns, 10, target.Get("/", backend.BodyLength), load.Window{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,14 +112,14 @@ func TestChurnOpensATunnelForEachRequest(t *testing.T) {
 	}
 }
 
-func TestEchoes(t *testing.T) {
-	target, b := direct(t)
-	conns, _ := dial(t, target, 1, 0)
-	tunnels, err := load.EchoTunnels(context.Background(), conns, 5, backend.EchoMessage())
+func TestEchoLoop(t *testing.T) {
+	target, b := startBackend(t)
+	conns, _ := dialTunnels(t, target, 1, 0)
+	tunnels, err := load.OpenEchoTunnels(context.Background(), conns, 5, backend.EchoMessage())
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := load.Echoes(context.Background(), tunnels, backend.EchoMessage(), load.Window{Measure: 200 * time.Millisecond})
+	r, err := load.RunEchoLoop(context.Background(), tunnels, backend.EchoMessage(), load.Window{Duration: 200 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,12 +128,12 @@ func TestEchoes(t *testing.T) {
 	}
 }
 
-func TestBackendWantsTheFieldOfAFilter(t *testing.T) {
-	target, b := direct(t)
-	_, tunnels := dial(t, target, 1, 1)
-	b.Want("x-added: yes")
+func TestBackendRequiresHeader(t *testing.T) {
+	target, b := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 1, 1)
+	b.RequireHeader("x-added: yes")
 	with := target.Get("/", backend.BodyLength)
-	with.AddField("x-added: yes")
+	with.AddHeader("x-added: yes")
 	if err := errors.Join(tunnels[0].Do(with), b.Err()); err != nil {
 		t.Error(err)
 	}
@@ -142,9 +142,9 @@ func TestBackendWantsTheFieldOfAFilter(t *testing.T) {
 	}
 }
 
-func TestUploadsAreTakenWhole(t *testing.T) {
-	target, b := direct(t)
-	_, tunnels := dial(t, target, 1, 1)
+func TestBackendReadsWholeUploads(t *testing.T) {
+	target, b := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 1, 1)
 	for _, r := range []*load.Request{target.Upload(0), target.Upload(1), target.Upload(3 << 20), target.Get("/", backend.BodyLength)} {
 		if err := tunnels[0].Do(r); err != nil {
 			t.Error(err)
@@ -155,9 +155,9 @@ func TestUploadsAreTakenWhole(t *testing.T) {
 	}
 }
 
-func TestFreshConnectsForEachRequest(t *testing.T) {
-	target, b := direct(t)
-	r, err := load.Fresh(context.Background(), target, 4, target.Get("/", backend.BodyLength), load.Window{Measure: 300 * time.Millisecond})
+func TestConnectionChurnDialsPerRequest(t *testing.T) {
+	target, b := startBackend(t)
+	r, err := load.RunConnectionChurn(context.Background(), target, 4, target.Get("/", backend.BodyLength), load.Window{Duration: 300 * time.Millisecond})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -166,10 +166,10 @@ func TestFreshConnectsForEachRequest(t *testing.T) {
 	}
 }
 
-func TestOnceTakesWholeBodies(t *testing.T) {
-	target, _ := direct(t)
-	_, tunnels := dial(t, target, 2, 2)
-	r, err := load.Once(context.Background(), tunnels, target.Get("/bytes/3000000", 3_000_000), load.Window{Measure: 10 * time.Second})
+func TestRunOnceReadsWholeBodies(t *testing.T) {
+	target, _ := startBackend(t)
+	_, tunnels := dialTunnels(t, target, 2, 2)
+	r, err := load.RunOnce(context.Background(), tunnels, target.Get("/bytes/3000000", 3_000_000), load.Window{Duration: 10 * time.Second})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,16 +178,16 @@ func TestOnceTakesWholeBodies(t *testing.T) {
 	}
 }
 
-func TestWrongAnswerFailsTheRun(t *testing.T) {
-	target, _ := direct(t)
+func TestWrongResponseFailsRun(t *testing.T) {
+	target, _ := startBackend(t)
 	for name, r := range map[string]*load.Request{
 		"length":  target.Get("/", 499),
-		"status":  {Bytes: target.Get("/", 500).Bytes, Status: 403, Length: 500},
-		"content": {Bytes: target.Get("/", 500).Bytes, Status: 200, Length: 500, Body: []byte("RBAC: access denied")},
+		"status":  {Raw: target.Get("/", 500).Raw, WantStatus: 403, WantLength: 500},
+		"content": {Raw: target.Get("/", 500).Raw, WantStatus: 200, WantLength: 500, WantBody: []byte("RBAC: access denied")},
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, tunnels := dial(t, target, 1, 1)
-			_, err := load.Closed(context.Background(), tunnels, r, load.Window{Measure: 10 * time.Second})
+			_, tunnels := dialTunnels(t, target, 1, 1)
+			_, err := load.RunClosedLoop(context.Background(), tunnels, r, load.Window{Duration: 10 * time.Second})
 			if err == nil || !strings.Contains(err.Error(), "answer") {
 				t.Errorf("error %v; want one about the answer", err)
 			}
@@ -195,9 +195,9 @@ func TestWrongAnswerFailsTheRun(t *testing.T) {
 	}
 }
 
-func TestUnknownAuthorityIsNoTunnel(t *testing.T) {
-	target, b := direct(t)
-	conns, _ := dial(t, target, 1, 0)
+func TestBackendRejectsUnknownAuthority(t *testing.T) {
+	target, b := startBackend(t)
+	conns, _ := dialTunnels(t, target, 1, 0)
 	_ = conns
 	target.Authority = "127.0.0.9:8080"
 	other, err := load.Dial(context.Background(), target)
@@ -205,7 +205,7 @@ func TestUnknownAuthorityIsNoTunnel(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer other.Close()
-	if _, err := other.Tunnel(); err == nil {
+	if _, err := other.OpenTunnel(); err == nil {
 		t.Error("a tunnel to another pod")
 	}
 	if b.Err() == nil {
@@ -213,19 +213,19 @@ func TestUnknownAuthorityIsNoTunnel(t *testing.T) {
 	}
 }
 
-func TestStreamsCountWhatTheBackendAnswered(t *testing.T) {
-	target, b := direct(t)
-	conns, _ := dial(t, target, 2, 0)
-	for _, m := range []*load.Message{
-		target.Unary(backend.Unary, backend.MessageSize, backend.MessageSize), target.HTTP2Get("/", backend.BodyLength),
+func TestStreamLoopCountMatchesBackend(t *testing.T) {
+	target, b := startBackend(t)
+	conns, _ := dialTunnels(t, target, 2, 0)
+	for _, m := range []*load.HTTP2Request{
+		target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize), target.HTTP2Get("/", backend.BodyLength),
 	} {
 		t.Run(m.Name, func(t *testing.T) {
-			inners, err := load.Inners(context.Background(), conns, 2, m)
+			inners, err := load.OpenHTTP2Conns(context.Background(), conns, 2, m)
 			if err != nil {
 				t.Fatal(err)
 			}
 			before := b.Requests()
-			r, err := load.Streams(context.Background(), inners, 25, m, load.Window{Measure: 200 * time.Millisecond})
+			r, err := load.RunStreamLoop(context.Background(), inners, 25, m, load.Window{Duration: 200 * time.Millisecond})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -240,14 +240,14 @@ func TestStreamsCountWhatTheBackendAnswered(t *testing.T) {
 	}
 }
 
-func TestWrongAnswerInHTTP2EndsTheRun(t *testing.T) {
-	target, _ := direct(t)
-	conns, _ := dial(t, target, 1, 0)
-	short := target.Unary(backend.Unary, backend.MessageSize, backend.MessageSize-1)
-	status := target.Unary(backend.Unary, backend.MessageSize, backend.MessageSize)
-	status.GRPC = "7"
-	for _, m := range []*load.Message{short, status, target.HTTP2Refused("GET", "/")} {
-		if _, err := load.Inners(context.Background(), conns, 1, m); err == nil || !strings.Contains(err.Error(), "answer 200") {
+func TestWrongHTTP2ResponseFailsRun(t *testing.T) {
+	target, _ := startBackend(t)
+	conns, _ := dialTunnels(t, target, 1, 0)
+	short := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize-1)
+	status := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+	status.WantGRPCStatus = "7"
+	for _, m := range []*load.HTTP2Request{short, status, target.HTTP2Denied("GET", "/")} {
+		if _, err := load.OpenHTTP2Conns(context.Background(), conns, 1, m); err == nil || !strings.Contains(err.Error(), "answer 200") {
 			t.Errorf("error %v; want one about the answer", err)
 		}
 	}

@@ -13,10 +13,10 @@ import (
 
 // Window is when a run measures.
 type Window struct {
-	Warm    time.Duration // of load before
-	Measure time.Duration
+	Warmup   time.Duration // of load before
+	Duration time.Duration
 	// Begin and End are called at the borders, while the load goes on; nil: not.
-	Begin, End func()
+	OnStart, OnEnd func()
 }
 
 // Result is what was measured inside the window.
@@ -26,7 +26,7 @@ type Result struct {
 	Latency  Distribution
 	// Late (open loop only) is how long after it was due each request was handed to its tunnel: the part of Latency that is the
 	// generator's.
-	Late *Histogram
+	ScheduleDelay *Histogram
 }
 
 // Distribution of durations; see [Histogram.Quantile].
@@ -38,43 +38,43 @@ type Distribution interface {
 func (r *Result) Rate() float64 { return float64(r.Requests) / r.Elapsed.Seconds() }
 
 const (
-	warming = iota
-	measuring
-	stopped
+	phaseWarmup = iota
+	phaseMeasuring
+	phaseStopped
 )
 
 // run is what the goroutines of one run share.
-type run struct {
-	phase   atomic.Int32
-	latency Histogram
-	late    Histogram
-	failed  chan error // holds the first
-	workers sync.WaitGroup
+type runState struct {
+	phase         atomic.Int32
+	latency       Histogram
+	scheduleDelay Histogram
+	firstErr      chan error // holds the first
+	workers       sync.WaitGroup
 }
 
-func newRun() *run { return &run{failed: make(chan error, 1)} }
+func newRun() *runState { return &runState{firstErr: make(chan error, 1)} }
 
-func (r *run) fail(err error) {
+func (r *runState) fail(err error) {
 	select {
-	case r.failed <- err:
+	case r.firstErr <- err:
 	default:
 	}
 }
 
-func (r *run) going() bool { return r.phase.Load() != stopped }
+func (r *runState) isRunning() bool { return r.phase.Load() != phaseStopped }
 
-func (r *run) record(h *Histogram, d time.Duration) {
-	if r.phase.Load() == measuring {
+func (r *runState) record(h *Histogram, d time.Duration) {
+	if r.phase.Load() == phaseMeasuring {
 		h.Add(d)
 	}
 }
 
 // worker runs step until the run stops or step fails.
-func (r *run) worker(step func() error) {
+func (r *runState) startWorker(step func() error) {
 	r.workers.Go(func() {
-		for r.going() {
+		for r.isRunning() {
 			if err := step(); err != nil {
-				if r.going() || !errors.Is(err, errStopped) {
+				if r.isRunning() || !errors.Is(err, errStopped) {
 					r.fail(err)
 				}
 				return
@@ -86,27 +86,27 @@ func (r *run) worker(step func() error) {
 var errStopped = errors.New("the run has stopped")
 
 // drive takes a run through its phases, and waits for what is still under way.
-func (r *run) drive(ctx context.Context, w Window) (*Result, error) {
-	err := r.wait(ctx, w.Warm)
-	if w.Begin != nil {
-		w.Begin()
+func (r *runState) runPhases(ctx context.Context, w Window) (*Result, error) {
+	err := r.wait(ctx, w.Warmup)
+	if w.OnStart != nil {
+		w.OnStart()
 	}
-	r.phase.CompareAndSwap(warming, measuring)
+	r.phase.CompareAndSwap(phaseWarmup, phaseMeasuring)
 	began := time.Now()
 	if err == nil {
-		err = r.wait(ctx, w.Measure)
+		err = r.wait(ctx, w.Duration)
 	}
-	r.phase.Store(stopped)
+	r.phase.Store(phaseStopped)
 	elapsed := time.Since(began)
-	if w.End != nil {
-		w.End()
+	if w.OnEnd != nil {
+		w.OnEnd()
 	}
-	return &Result{Requests: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, Late: &r.late}, errors.Join(err, r.finish())
+	return &Result{Requests: r.latency.Count(), Elapsed: elapsed, Latency: &r.latency, ScheduleDelay: &r.scheduleDelay}, errors.Join(err, r.waitForWorkers())
 }
 
-func (r *run) wait(ctx context.Context, d time.Duration) error {
+func (r *runState) wait(ctx context.Context, d time.Duration) error {
 	select {
-	case err := <-r.failed:
+	case err := <-r.firstErr:
 		return err
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -116,7 +116,7 @@ func (r *run) wait(ctx context.Context, d time.Duration) error {
 }
 
 // finish waits until the workers have ended, but not for ever.
-func (r *run) finish() error {
+func (r *runState) waitForWorkers() error {
 	ended := make(chan struct{})
 	go func() {
 		r.workers.Wait()
@@ -124,11 +124,11 @@ func (r *run) finish() error {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(Patience):
-		return fmt.Errorf("requests without an answer after %v", Patience)
+	case <-time.After(RequestTimeout):
+		return fmt.Errorf("requests without an answer after %v", RequestTimeout)
 	}
 	select {
-	case err := <-r.failed:
+	case err := <-r.firstErr:
 		return err
 	default:
 		return nil
@@ -136,20 +136,20 @@ func (r *run) finish() error {
 }
 
 // Closed runs a closed loop: every tunnel sends r again as soon as it has its answer.
-func Closed(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
-	return loop(ctx, tunnels, w, func(t *Tunnel) error { return t.Do(r) })
+func RunClosedLoop(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
+	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Do(r) })
 }
 
 // Echoes runs a closed loop of messages that are to come back.
-func Echoes(ctx context.Context, tunnels []*Tunnel, message []byte, w Window) (*Result, error) {
-	return loop(ctx, tunnels, w, func(t *Tunnel) error { return t.Echo(message) })
+func RunEchoLoop(ctx context.Context, tunnels []*Tunnel, message []byte, w Window) (*Result, error) {
+	return closedLoop(ctx, tunnels, w, func(t *Tunnel) error { return t.Echo(message) })
 }
 
 // loop runs a closed loop with one goroutine for each of the clients.
-func loop[C any](ctx context.Context, clients []C, w Window, do func(C) error) (*Result, error) {
+func closedLoop[C any](ctx context.Context, clients []C, w Window, do func(C) error) (*Result, error) {
 	run := newRun()
 	for _, c := range clients {
-		run.worker(func() error {
+		run.startWorker(func() error {
 			began := time.Now()
 			if err := do(c); err != nil {
 				return err
@@ -158,18 +158,18 @@ func loop[C any](ctx context.Context, clients []C, w Window, do func(C) error) (
 			return nil
 		})
 	}
-	return run.drive(ctx, w)
+	return run.runPhases(ctx, w)
 }
 
 // Churn runs a closed loop in which every request has a tunnel of its own: CONNECT, one request, end of both sides. Each
 // connection has so many at a time.
-func Churn(ctx context.Context, conns []*Conn, each int, r *Request, w Window) (*Result, error) {
+func RunTunnelChurn(ctx context.Context, conns []*Conn, each int, r *Request, w Window) (*Result, error) {
 	run := newRun()
 	for _, c := range conns {
 		for range each {
-			run.worker(func() error {
+			run.startWorker(func() error {
 				began := time.Now()
-				t, err := c.Tunnel()
+				t, err := c.OpenTunnel()
 				if err != nil {
 					return err
 				}
@@ -181,19 +181,19 @@ func Churn(ctx context.Context, conns []*Conn, each int, r *Request, w Window) (
 			})
 		}
 	}
-	return run.drive(ctx, w)
+	return run.runPhases(ctx, w)
 }
 
 // Fresh runs a closed loop in which every request has a TLS connection of its own, so many at a time: handshake, CONNECT, one
 // request, end of the tunnel and of the connection.
-func Fresh(ctx context.Context, target Target, atATime int, r *Request, w Window) (*Result, error) {
-	return loop(ctx, make([]struct{}, atATime), w, func(struct{}) error {
+func RunConnectionChurn(ctx context.Context, target Target, concurrency int, r *Request, w Window) (*Result, error) {
+	return closedLoop(ctx, make([]struct{}, concurrency), w, func(struct{}) error {
 		c, err := Dial(ctx, target)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		t, err := c.Tunnel()
+		t, err := c.OpenTunnel()
 		if err != nil {
 			return err
 		}
@@ -203,14 +203,14 @@ func Fresh(ctx context.Context, target Target, atATime int, r *Request, w Window
 
 // Once sends r once on every tunnel, all at the same time, and takes the answers. It has no warm-up; Window.Measure is how long
 // it may take.
-func Once(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
+func RunOnce(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result, error) {
 	run := newRun()
-	run.phase.Store(measuring)
-	if w.Begin != nil {
-		w.Begin()
+	run.phase.Store(phaseMeasuring)
+	if w.OnStart != nil {
+		w.OnStart()
 	}
 	began := time.Now()
-	ctx, cancel := context.WithTimeout(ctx, w.Measure)
+	ctx, cancel := context.WithTimeout(ctx, w.Duration)
 	defer cancel()
 	for _, t := range tunnels {
 		run.workers.Go(func() {
@@ -226,10 +226,10 @@ func Once(ctx context.Context, tunnels []*Tunnel, r *Request, w Window) (*Result
 	}
 	run.workers.Wait()
 	elapsed := time.Since(began)
-	if w.End != nil {
-		w.End()
+	if w.OnEnd != nil {
+		w.OnEnd()
 	}
-	return &Result{Requests: run.latency.Count(), Elapsed: elapsed, Latency: &run.latency}, run.finish()
+	return &Result{Requests: run.latency.Count(), Elapsed: elapsed, Latency: &run.latency}, run.waitForWorkers()
 }
 
 // DialAll opens n connections, one after the other.
@@ -255,25 +255,25 @@ func CloseAll(conns []*Conn) {
 
 // atATime is how many requests are under way while tunnels are opened, or asked one by one. Envoy opens an upstream connection
 // for each new tunnel of a burst as long as it has none with room, and never gives them back.
-const atATime = 4
+const setupConcurrency = 4
 
 // Tunnels opens so many tunnels on each connection and sends r once on each, few at a time.
-func Tunnels(ctx context.Context, conns []*Conn, each int, r *Request) ([]*Tunnel, error) {
-	return perTunnel(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
+func OpenTunnels(ctx context.Context, conns []*Conn, each int, r *Request) ([]*Tunnel, error) {
+	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Do(r) })
 }
 
 // EchoTunnels opens so many tunnels on each connection and sends a message on each, few at a time.
-func EchoTunnels(ctx context.Context, conns []*Conn, each int, message []byte) ([]*Tunnel, error) {
-	return perTunnel(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
+func OpenEchoTunnels(ctx context.Context, conns []*Conn, each int, message []byte) ([]*Tunnel, error) {
+	return openClients(ctx, conns, each, func(t *Tunnel) (*Tunnel, error) { return t, t.Echo(message) })
 }
 
 // perTunnel opens so many tunnels on each connection, few at a time, and makes a client of each.
-func perTunnel[C any](ctx context.Context, conns []*Conn, each int, client func(*Tunnel) (C, error)) ([]C, error) {
+func openClients[C any](ctx context.Context, conns []*Conn, each int, client func(*Tunnel) (C, error)) ([]C, error) {
 	var mu sync.Mutex
 	all := make([]C, 0, len(conns)*each)
-	err := fewAtATime(ctx, conns, func(ctx context.Context, conn *Conn) error {
+	err := forEachLimited(ctx, conns, func(ctx context.Context, conn *Conn) error {
 		for range each {
-			t, err := conn.Tunnel()
+			t, err := conn.OpenTunnel()
 			if err != nil {
 				return err
 			}
@@ -294,14 +294,14 @@ func perTunnel[C any](ctx context.Context, conns []*Conn, each int, client func(
 }
 
 // Each sends r once on every tunnel, few at a time.
-func Each(ctx context.Context, tunnels []*Tunnel, r *Request) error {
-	return fewAtATime(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
+func SendOnEach(ctx context.Context, tunnels []*Tunnel, r *Request) error {
+	return forEachLimited(ctx, tunnels, func(_ context.Context, t *Tunnel) error { return t.Do(r) })
 }
 
 // fewAtATime calls f for all items, and stops at the first error.
-func fewAtATime[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
+func forEachLimited[T any](ctx context.Context, items []T, f func(context.Context, T) error) error {
 	g, inner := errgroup.WithContext(ctx)
-	g.SetLimit(atATime)
+	g.SetLimit(setupConcurrency)
 	for _, item := range items {
 		if inner.Err() != nil {
 			break

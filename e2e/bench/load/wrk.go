@@ -29,13 +29,13 @@ type Wrk struct {
 	Threads, Conns int
 	URL, Host      string
 	// Length is how long each answer's body has to be at least.
-	Length int64
+	MinBodyLength int64
 	// Inside calls f where wrk is to run, in another network namespace; nil: here.
-	Inside func(f func() error) error
+	InNamespace func(f func() error) error
 }
 
 // report makes wrk print its figures as numbers.
-const report = `done = function(summary, latency, requests)
+const wrkReportScript = `done = function(summary, latency, requests)
   local e = summary.errors
   io.write(string.format("figures %d %d %d %d %d %d %d %d\n", summary.requests, summary.duration, summary.bytes,
     e.connect + e.read + e.write + e.timeout, e.status, latency:percentile(50), latency:percentile(99), latency:percentile(99.9)))
@@ -50,32 +50,32 @@ func (k Wrk) Run(ctx context.Context, w Window) (*Result, error) {
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // the system cleans its temporary directory
 	script := filepath.Join(dir, "report.lua")
-	if err := os.WriteFile(script, []byte(report), 0o600); err != nil {
+	if err := os.WriteFile(script, []byte(wrkReportScript), 0o600); err != nil {
 		return nil, err
 	}
-	if w.Warm > 0 {
-		if _, err := k.run(ctx, script, w.Warm); err != nil {
+	if w.Warmup > 0 {
+		if _, err := k.runFor(ctx, script, w.Warmup); err != nil {
 			return nil, err
 		}
 	}
-	if w.Begin != nil {
-		w.Begin()
+	if w.OnStart != nil {
+		w.OnStart()
 	}
-	r, err := k.run(ctx, script, w.Measure)
-	if w.End != nil {
-		w.End()
+	r, err := k.runFor(ctx, script, w.Duration)
+	if w.OnEnd != nil {
+		w.OnEnd()
 	}
 	return r, err
 }
 
-func (k Wrk) run(ctx context.Context, script string, length time.Duration) (*Result, error) {
+func (k Wrk) runFor(ctx context.Context, script string, length time.Duration) (*Result, error) {
 	seconds := max(int((length+time.Second-1)/time.Second), 1) // wrk knows whole seconds
-	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+Patience)
+	ctx, cancel := context.WithTimeout(ctx, time.Duration(seconds)*time.Second+RequestTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, k.Path, "-t"+strconv.Itoa(k.Threads), "-c"+strconv.Itoa(k.Conns), "-d"+strconv.Itoa(seconds)+"s", //nolint:gosec // our own arguments
-		"--timeout", strconv.Itoa(int(Patience.Seconds()))+"s", // its own two seconds count what waits in a proxy that is saturated as failed
+		"--timeout", strconv.Itoa(int(RequestTimeout.Seconds()))+"s", // its own two seconds count what waits in a proxy that is saturated as failed
 		"-s", script, "-H", "Host: "+k.Host, k.URL)
-	inside := k.Inside
+	inside := k.InNamespace
 	if inside == nil {
 		inside = func(f func() error) error { return f() }
 	}
@@ -87,11 +87,11 @@ func (k Wrk) run(ctx context.Context, script string, length time.Duration) (*Res
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w\n%s", k.Path, err, out)
 	}
-	return k.parse(string(out))
+	return k.parseOutput(string(out))
 }
 
 // parse reads what the script has printed.
-func (k Wrk) parse(out string) (*Result, error) {
+func (k Wrk) parseOutput(out string) (*Result, error) {
 	var requests, micros, bytes, lost, bad, p50, p99, p999 int64
 	at := 0
 	for i := range out {
@@ -106,16 +106,16 @@ func (k Wrk) parse(out string) (*Result, error) {
 		return nil, fmt.Errorf("wrk says %q", out)
 	case lost > 0 || bad > 0:
 		return nil, fmt.Errorf("wrk: %d connections failed, %d answers were errors", lost, bad)
-	case bytes < requests*k.Length:
-		return nil, fmt.Errorf("wrk: %d bytes in %d answers, want %d in each", bytes, requests, k.Length)
+	case bytes < requests*k.MinBodyLength:
+		return nil, fmt.Errorf("wrk: %d bytes in %d answers, want %d in each", bytes, requests, k.MinBodyLength)
 	}
 	micro := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
 	return &Result{
-		Requests: uint64(requests), Elapsed: micro(micros), Latency: quantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)}, //nolint:gosec // not negative
+		Requests: uint64(requests), Elapsed: micro(micros), Latency: fixedQuantiles{0.5: micro(p50), 0.99: micro(p99), 0.999: micro(p999)}, //nolint:gosec // not negative
 	}, nil
 }
 
 // quantiles are those that somebody else has made.
-type quantiles map[float64]time.Duration
+type fixedQuantiles map[float64]time.Duration
 
-func (q quantiles) Quantile(of float64) time.Duration { return q[of] }
+func (q fixedQuantiles) Quantile(of float64) time.Duration { return q[of] }

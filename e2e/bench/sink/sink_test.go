@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/sink"
 )
 
-func TestLinesOfAProcess(t *testing.T) {
+func TestLinesCountsProcessOutput(t *testing.T) {
 	l, err := sink.NewLines()
 	if err != nil {
 		t.Fatal(err)
@@ -23,13 +23,13 @@ func TestLinesOfAProcess(t *testing.T) {
 	for end := time.Now().Add(5 * time.Second); l.Count() < 100_000 && time.Now().Before(end); {
 		time.Sleep(time.Millisecond)
 	}
-	if l.Count() != 100_000 || !strings.HasPrefix(l.Head(), "1\n2\n3\n") {
-		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.Head())
+	if l.Count() != 100_000 || !strings.HasPrefix(l.Prefix(), "1\n2\n3\n") {
+		t.Errorf("%d lines, which begin with %.20q", l.Count(), l.Prefix())
 	}
 	l.Close()
 }
 
-func TestSpans(t *testing.T) {
+func TestSpansCountsPostedSpans(t *testing.T) {
 	s, err := sink.NewSpans("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

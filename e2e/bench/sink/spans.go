@@ -19,7 +19,7 @@ type Spans struct {
 	buffers sync.Pool
 }
 
-var traceID = []byte(`"traceId"`)
+var traceIDKey = []byte(`"traceId"`)
 
 // NewSpans listens on addr until Close.
 func NewSpans(addr string) (*Spans, error) {
@@ -46,7 +46,7 @@ func (s *Spans) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	s.count.Add(int64(bytes.Count(b.Bytes(), traceID)))
+	s.count.Add(int64(bytes.Count(b.Bytes(), traceIDKey)))
 	w.WriteHeader(http.StatusAccepted)
 }
 

@@ -1,4 +1,4 @@
-# Each value of the chart with something else than its default. TestEveryValue says when one is missing; the lab gives the result to a real API server.
+# Each value of the chart with something else than its default. TestAllValuesCanBeOverridden says when one is missing; the lab gives the result to a real API server.
 waypoints:
   - name: scaled
     namespace: shop

@@ -8,28 +8,28 @@ import (
 )
 
 // addresses that policies and connections have in common.
-var addresses = parse(
+var sampleAddrs = mustParseAddrs(
 	"127.0.0.1", "127.0.0.2", "127.1.2.3", "127.1.2.4", "127.255.255.254", "::1",
 	"10.0.0.1", "10.0.0.2", "10.0.1.1", "10.1.0.1", "192.168.255.255", "0.0.0.0", "255.255.255.255",
 	"2001:db8::1", "2001:db8::2", "2001:db8:0:1::", "fe80::1", "::", "::ffff:10.0.0.1", "64:ff9b::a00:1",
 )
 
 // loopback are those that a socket of this machine can have.
-var loopback = addresses[:6]
+var loopbackAddrs = sampleAddrs[:6]
 
-var ports = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
+var samplePorts = []uint16{80, 8080, 443, 79, 81, 9000, 1, 65535, 0}
 
 // Subjects of client certificates, which the reference issues. The last has no name but its subject.
-var Subjects = []authz.Peer{
-	{URISANs: []string{words[principal][0]}},
-	{URISANs: []string{words[principal][1], words[principal][3]}},
-	{URISANs: []string{words[principal][6]}, DNSSANs: []string{"web.example.com"}, Subject: "CN=web,O=shop"},
+var ClientPeers = []authz.Peer{
+	{URISANs: []string{vocabulary[kindPrincipal][0]}},
+	{URISANs: []string{vocabulary[kindPrincipal][1], vocabulary[kindPrincipal][3]}},
+	{URISANs: []string{vocabulary[kindPrincipal][6]}, DNSSANs: []string{"web.example.com"}, Subject: "CN=web,O=shop"},
 	{DNSSANs: []string{"web.example.com", "api.example.com"}},
 	{Subject: "CN=web,O=shop"},
 	{Subject: "CN=api"},
 }
 
-func parse(list ...string) []netip.Addr {
+func mustParseAddrs(list ...string) []netip.Addr {
 	var all []netip.Addr
 	for _, s := range list {
 		all = append(all, netip.MustParseAddr(s))
@@ -37,26 +37,26 @@ func parse(list ...string) []netip.Addr {
 	return all
 }
 
-func (w World) port() uint16 { return pick(w, ports) }
+func (w Generator) randomPort() uint16 { return pick(w, samplePorts) }
 
 // proxied is an address and port as a PROXY header may have it: of one host.
-func (w World) proxied(v6 bool) netip.AddrPort {
+func (w Generator) randomProxyAddr(v6 bool) netip.AddrPort {
 	broadcast := netip.AddrFrom4([4]byte{255, 255, 255, 255})
 	for {
-		if a := pick(w, addresses); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
-			return netip.AddrPortFrom(a, w.port())
+		if a := pick(w, sampleAddrs); a.Is6() == v6 && !a.IsUnspecified() && a != broadcast {
+			return netip.AddrPortFrom(a, w.randomPort())
 		}
 	}
 }
 
 // Conn makes a connection to a listener, or with nil to the TCP listener.
-func (w World) Conn(l *pair.Listener) *pair.Conn {
+func (w Generator) Conn(l *pair.Listener) *pair.Conn {
 	c := &pair.Conn{Listener: l}
-	if l != nil && l.Pipe {
+	if l != nil && l.UnixSocket {
 		return c
 	}
 	for {
-		c.Source, c.Destination = pick(w, loopback), pick(w, loopback)
+		c.Source, c.Destination = pick(w, loopbackAddrs), pick(w, loopbackAddrs)
 		if c.Source.Is6() == c.Destination.Is6() {
 			break
 		}
@@ -66,20 +66,20 @@ func (w World) Conn(l *pair.Listener) *pair.Conn {
 		if w.oneIn(6) {
 			c.ServerName = ""
 		} else {
-			c.ServerName = w.serverName()
+			c.ServerName = w.randomServerName()
 		}
 		if !w.oneIn(4) {
-			client := pick(w, Subjects)
+			client := pick(w, ClientPeers)
 			c.Client = &client
 		}
 	case l == nil || w.oneIn(2):
 		v6 := w.oneIn(3)
-		c.ProxySource, c.ProxyDestination = w.proxied(v6), w.proxied(v6)
+		c.ProxySource, c.ProxyDestination = w.randomProxyAddr(v6), w.randomProxyAddr(v6)
 	}
 	return c
 }
 
 // serverName is a name that a TLS client can send.
-func (w World) serverName() string {
-	return pick(w, append(words[serverName], "b.example.com", "shop.example.co", "example.com.evil.example", "xample.com"))
+func (w Generator) randomServerName() string {
+	return pick(w, append(vocabulary[kindServerName], "b.example.com", "shop.example.co", "example.com.evil.example", "xample.com"))
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // constants are what the policies of a set ask for.
-type constants struct {
+type policyConstants struct {
 	headers    map[string][]string // by lower-case name
 	paths      []string            // of url_path and templates
 	principals []string
@@ -22,36 +22,36 @@ type constants struct {
 }
 
 // constants walks a set. Of a regular expression it takes a string that matches.
-func (w World) constants(s *pair.Set) *constants {
-	c := &constants{headers: map[string][]string{}, claims: map[string][]string{}}
+func (w Generator) extractConstants(s *pair.Set) *policyConstants {
+	c := &policyConstants{headers: map[string][]string{}, claims: map[string][]string{}}
 	for _, f := range s.Filters {
-		for _, rules := range []*rbacv3.RBAC{f.Rules, f.Shadow} {
-			walk(rules.ProtoReflect(), func(m proto.Message) bool { return w.collect(c, m) })
+		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
+			walkMessage(rules.ProtoReflect(), func(m proto.Message) bool { return w.collectConstants(c, m) })
 		}
 	}
 	return c
 }
 
 // collect takes the constants of the matchers that have a context, and reports whether to go deeper.
-func (w World) collect(c *constants, m proto.Message) bool {
+func (w Generator) collectConstants(c *policyConstants, m proto.Message) bool {
 	switch m := m.(type) {
 	case *routev3.HeaderMatcher:
 		name := strings.ToLower(m.GetName())
-		c.headers[name] = append(c.headers[name], w.texts(m)...)
+		c.headers[name] = append(c.headers[name], w.matcherStrings(m)...)
 		return false
 	case *matcherv3.PathMatcher:
-		c.paths = append(c.paths, w.texts(m)...)
+		c.paths = append(c.paths, w.matcherStrings(m)...)
 		return false
 	case *uritemplatev3.UriTemplateMatchConfig:
-		c.paths = append(c.paths, w.path(m.GetPathTemplate()))
+		c.paths = append(c.paths, w.pathForTemplate(m.GetPathTemplate()))
 		return false
 	case *matcherv3.FilterStateMatcher:
-		c.principals = append(c.principals, w.texts(m)...)
+		c.principals = append(c.principals, w.matcherStrings(m)...)
 		return false
 	case *matcherv3.MetadataMatcher:
 		if n := len(m.GetPath()); n > 0 {
 			key := m.GetPath()[n-1].GetKey()
-			c.claims[key] = append(c.claims[key], w.texts(m.GetValue())...)
+			c.claims[key] = append(c.claims[key], w.matcherStrings(m.GetValue())...)
 		}
 		return false
 	}
@@ -59,12 +59,12 @@ func (w World) collect(c *constants, m proto.Message) bool {
 }
 
 // texts are the strings of a matcher, whatever field they are in.
-func (w World) texts(m proto.Message) []string {
+func (w Generator) matcherStrings(m proto.Message) []string {
 	all := []string{}
-	walk(m.ProtoReflect(), func(m proto.Message) bool {
+	walkMessage(m.ProtoReflect(), func(m proto.Message) bool {
 		switch m := m.(type) {
 		case *matcherv3.RegexMatcher:
-			all = append(all, w.sample(m.GetRegex()))
+			all = append(all, w.sampleMatch(m.GetRegex()))
 			return false
 		case *matcherv3.StringMatcher:
 			for _, s := range []string{m.GetExact(), m.GetPrefix(), m.GetSuffix(), m.GetContains()} {
@@ -85,7 +85,7 @@ func (w World) texts(m proto.Message) []string {
 }
 
 // path makes a path that a template likely matches.
-func (w World) path(template string) string {
+func (w Generator) pathForTemplate(template string) string {
 	var b strings.Builder
 	for i := 0; i < len(template); i++ {
 		switch c := template[i]; {
@@ -98,7 +98,7 @@ func (w World) path(template string) string {
 			body, _, _ := strings.Cut(template[i+1:], "}")
 			i += len(body) + 1
 			if _, form, ok := strings.Cut(body, "="); ok {
-				b.WriteString(w.path(form))
+				b.WriteString(w.pathForTemplate(form))
 			} else {
 				b.WriteString(pick(w, []string{"v1", "1", ""}))
 			}
@@ -110,7 +110,7 @@ func (w World) path(template string) string {
 }
 
 // walk visits a message and those in it, until visit says not to go deeper. It looks into Any.
-func walk(m protoreflect.Message, visit func(proto.Message) bool) {
+func walkMessage(m protoreflect.Message, visit func(proto.Message) bool) {
 	if !m.IsValid() || !visit(m.Interface()) {
 		return
 	}
@@ -118,7 +118,7 @@ func walk(m protoreflect.Message, visit func(proto.Message) bool) {
 		UnmarshalNew() (proto.Message, error)
 	}); ok {
 		if inner, err := any.UnmarshalNew(); err == nil {
-			walk(inner.ProtoReflect(), visit)
+			walkMessage(inner.ProtoReflect(), visit)
 		}
 		return
 	}
@@ -131,14 +131,14 @@ func walk(m protoreflect.Message, visit func(proto.Message) bool) {
 		switch v := m.Get(field); {
 		case field.IsMap():
 			for _, key := range sortedKeys(v.Map()) {
-				walk(v.Map().Get(key).Message(), visit)
+				walkMessage(v.Map().Get(key).Message(), visit)
 			}
 		case field.IsList():
 			for k := range v.List().Len() {
-				walk(v.List().Get(k).Message(), visit)
+				walkMessage(v.List().Get(k).Message(), visit)
 			}
 		default:
-			walk(v.Message(), visit)
+			walkMessage(v.Message(), visit)
 		}
 	}
 }

@@ -17,10 +17,10 @@ func TestSetsCompile(t *testing.T) {
 	for i := range uint64(rounds) {
 		w := New(1, i)
 		network := i%5 == 0
-		s := w.Raw(network)
+		s := w.RawSet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.Istio(network); err != nil {
+			if s, err = w.IstioSet(network); err != nil {
 				t.Fatalf("%d: %v", i, err)
 			}
 		}
@@ -42,7 +42,7 @@ func TestSameSeedSamePairs(t *testing.T) {
 	for i := range uint64(50) {
 		wire := func() []byte {
 			w := New(3, i)
-			s := w.Raw(false)
+			s := w.RawSet(false)
 			var b []byte
 			for _, r := range w.Requests(s, 20) {
 				b = r.AppendWire(b, "0")
@@ -56,18 +56,18 @@ func TestSameSeedSamePairs(t *testing.T) {
 }
 
 // What is on the wire is framed as it should be, whatever the generators made.
-func TestRequestsAreFramed(t *testing.T) {
+func TestRequestsAreWellFormed(t *testing.T) {
 	head := regexp.MustCompile(`\A[^ \r\n]+ [^ \r\n]+ HTTP/1\.1\r\n(?:[a-zA-Z_-]+: [^\r\n]*\r\n)+\r\n\z`)
 	repeated, odd := 0, 0
 	for i := range uint64(rounds) {
 		w := New(5, i)
-		for _, r := range w.Requests(w.Raw(false), 10) {
+		for _, r := range w.Requests(w.RawSet(false), 10) {
 			wire := r.AppendWire(nil, "7")
 			if !head.Match(wire) {
 				t.Fatalf("seed 5, stream %d: %q", i, wire)
 			}
 			names := map[string]bool{}
-			for _, l := range r.Lines {
+			for _, l := range r.HeaderLines {
 				if name := strings.ToLower(l.Name); names[name] {
 					repeated++
 				} else {
@@ -85,11 +85,11 @@ func TestRequestsAreFramed(t *testing.T) {
 }
 
 // The constants of a set come back in its requests.
-func TestRequestsAreAimed(t *testing.T) {
+func TestRequestsOftenMatchPolicies(t *testing.T) {
 	matched, total := 0, 0
 	for i := range uint64(rounds) {
 		w := New(9, i)
-		s := w.Raw(false)
+		s := w.RawSet(false)
 		compiled, err := s.Compile()
 		if err != nil {
 			t.Fatal(err)

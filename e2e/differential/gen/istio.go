@@ -17,7 +17,7 @@ import (
 
 // Istio makes a set by way of AuthorizationPolicy objects: filters as istiod would lay them out for a waypoint. Objects that
 // istiod does not translate, as some releases do not some names, are made again.
-func (w World) Istio(network bool) (*pair.Set, error) {
+func (w Generator) IstioSet(network bool) (*pair.Set, error) {
 	var err error
 	for range 50 {
 		target := istio.Target{
@@ -34,28 +34,28 @@ func (w World) Istio(network bool) (*pair.Set, error) {
 		}
 		var policies []istio.Policy
 		for i := range 1 + w.IntN(4) {
-			policies = append(policies, w.policy(fmt.Sprint("p", i)))
+			policies = append(policies, w.randomPolicy(fmt.Sprint("p", i)))
 		}
 		var rules *istio.Rules
 		if rules, err = istio.Compile(policies, target); err == nil {
-			return setOf(rules, network)
+			return setFromRules(rules, network)
 		}
 	}
 	return nil, err
 }
 
 // setOf takes the RBAC filters of a chain.
-func setOf(rules *istio.Rules, network bool) (*pair.Set, error) {
+func setFromRules(rules *istio.Rules, network bool) (*pair.Set, error) {
 	s := &pair.Set{Network: network}
 	add := func(config *anypb.Any) error {
 		if m := new(httpv3.RBAC); config.MessageIs(m) {
 			err := config.UnmarshalTo(m)
-			s.Filters = append(s.Filters, pair.Filter{Rules: m.GetRules(), Shadow: m.GetShadowRules()})
+			s.Filters = append(s.Filters, pair.Filter{Rules: m.GetRules(), ShadowRules: m.GetShadowRules()})
 			return err
 		}
 		if m := new(networkv3.RBAC); config.MessageIs(m) {
 			err := config.UnmarshalTo(m)
-			s.Filters = append(s.Filters, pair.Filter{Rules: m.GetRules(), Shadow: m.GetShadowRules()})
+			s.Filters = append(s.Filters, pair.Filter{Rules: m.GetRules(), ShadowRules: m.GetShadowRules()})
 			return err
 		}
 		return nil
@@ -76,17 +76,17 @@ func setOf(rules *istio.Rules, network bool) (*pair.Set, error) {
 	return s, nil
 }
 
-func (w World) policy(name string) istio.Policy {
+func (w Generator) randomPolicy(name string) istio.Policy {
 	p := istio.Policy{Namespace: "shop", Name: name, Spec: &securityv1beta1.AuthorizationPolicy{
 		TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: "waypoint"}},
 		Action: pick(w, []securityv1beta1.AuthorizationPolicy_Action{
 			securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_ALLOW, securityv1beta1.AuthorizationPolicy_DENY,
 			securityv1beta1.AuthorizationPolicy_DENY, securityv1beta1.AuthorizationPolicy_AUDIT,
 		}),
-		Rules: some(w, 0, 3, w.rule),
+		Rules: randomSlice(w, 0, 3, w.randomRule),
 	}}
 	if w.oneIn(12) { // rule[10] and its like sort before rule[2]
-		p.Spec.Rules = some(w, 11, 12, w.rule)
+		p.Spec.Rules = randomSlice(w, 11, 12, w.randomRule)
 	}
 	if w.oneIn(8) {
 		p.Spec.Action = securityv1beta1.AuthorizationPolicy_CUSTOM
@@ -98,78 +98,78 @@ func (w World) policy(name string) istio.Policy {
 	return p
 }
 
-func (w World) rule() *securityv1beta1.Rule {
+func (w Generator) randomRule() *securityv1beta1.Rule {
 	r := &securityv1beta1.Rule{}
 	if !w.oneIn(3) {
-		r.From = some(w, 1, 2, func() *securityv1beta1.Rule_From { return &securityv1beta1.Rule_From{Source: w.source()} })
+		r.From = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_From { return &securityv1beta1.Rule_From{Source: w.randomSource()} })
 	}
 	if !w.oneIn(3) {
-		r.To = some(w, 1, 2, func() *securityv1beta1.Rule_To { return &securityv1beta1.Rule_To{Operation: w.operation()} })
+		r.To = randomSlice(w, 1, 2, func() *securityv1beta1.Rule_To { return &securityv1beta1.Rule_To{Operation: w.randomOperation()} })
 	}
 	if w.oneIn(3) {
-		r.When = some(w, 1, 2, w.condition)
+		r.When = randomSlice(w, 1, 2, w.randomCondition)
 	}
 	return r
 }
 
 // few values, most often none: each field that is there makes a rule match less.
-func (w World) few(value func() string) []string {
+func (w Generator) optionalValues(value func() string) []string {
 	if !w.oneIn(5) {
 		return nil
 	}
-	return some(w, 1, 3, value)
+	return randomSlice(w, 1, 3, value)
 }
 
-func (w World) source() *securityv1beta1.Source {
+func (w Generator) randomSource() *securityv1beta1.Source {
 	s := &securityv1beta1.Source{
-		Principals: w.few(w.principalForm), NotPrincipals: w.few(w.principalForm),
-		RequestPrincipals: w.few(w.requestPrincipal), NotRequestPrincipals: w.few(w.requestPrincipal),
-		Namespaces: w.few(w.namespaceForm), NotNamespaces: w.few(w.namespaceForm),
-		IpBlocks: w.few(w.block), NotIpBlocks: w.few(w.block), RemoteIpBlocks: w.few(w.block), NotRemoteIpBlocks: w.few(w.block),
-		TrustDomains: w.few(w.trustDomain), NotTrustDomains: w.few(w.trustDomain),
+		Principals: w.optionalValues(w.principalPattern), NotPrincipals: w.optionalValues(w.principalPattern),
+		RequestPrincipals: w.optionalValues(w.requestPrincipalPattern), NotRequestPrincipals: w.optionalValues(w.requestPrincipalPattern),
+		Namespaces: w.optionalValues(w.namespacePattern), NotNamespaces: w.optionalValues(w.namespacePattern),
+		IpBlocks: w.optionalValues(w.randomIPBlock), NotIpBlocks: w.optionalValues(w.randomIPBlock), RemoteIpBlocks: w.optionalValues(w.randomIPBlock), NotRemoteIpBlocks: w.optionalValues(w.randomIPBlock),
+		TrustDomains: w.optionalValues(w.trustDomainPattern), NotTrustDomains: w.optionalValues(w.trustDomainPattern),
 	}
 	if w.oneIn(4) { // not together with principals or namespaces
-		return &securityv1beta1.Source{ServiceAccounts: some(w, 1, 2, w.serviceAccount), NotServiceAccounts: w.few(w.serviceAccount)}
+		return &securityv1beta1.Source{ServiceAccounts: randomSlice(w, 1, 2, w.randomServiceAccount), NotServiceAccounts: w.optionalValues(w.randomServiceAccount)}
 	}
 	return s
 }
 
-func (w World) operation() *securityv1beta1.Operation {
+func (w Generator) randomOperation() *securityv1beta1.Operation {
 	return &securityv1beta1.Operation{
-		Hosts: w.few(w.form(host)), NotHosts: w.few(w.form(host)), Ports: w.few(w.portForm), NotPorts: w.few(w.portForm),
-		Methods: w.few(w.form(method)), NotMethods: w.few(w.form(method)), Paths: w.few(w.pathForm), NotPaths: w.few(w.pathForm),
+		Hosts: w.optionalValues(w.patternFunc(kindHost)), NotHosts: w.optionalValues(w.patternFunc(kindHost)), Ports: w.optionalValues(w.randomPortString), NotPorts: w.optionalValues(w.randomPortString),
+		Methods: w.optionalValues(w.patternFunc(kindMethod)), NotMethods: w.optionalValues(w.patternFunc(kindMethod)), Paths: w.optionalValues(w.pathPattern), NotPaths: w.optionalValues(w.pathPattern),
 	}
 }
 
-func (w World) condition() *securityv1beta1.Condition {
+func (w Generator) randomCondition() *securityv1beta1.Condition {
 	type key struct {
 		name  string
 		value func() string
 	}
 	k := pick(w, []key{
-		{"request.headers[x-a]", w.form(headerValue)}, {"request.headers[User-Agent]", w.form(headerValue)}, {"request.headers[:method]", w.form(method)},
-		{"request.headers[host]", w.form(host)},
-		{"source.ip", w.block}, {"remote.ip", w.block}, {"source.namespace", w.namespaceForm}, {"source.principal", w.principalForm},
-		{"source.serviceAccount", w.serviceAccount}, {"source.trustDomain", w.trustDomain},
-		{"request.auth.principal", w.requestPrincipal}, {"request.auth.audiences", w.form(claim)}, {"request.auth.presenter", w.form(claim)},
-		{"request.auth.claims[groups]", w.form(claim)}, {"request.auth.claims[nested][sub]", w.form(claim)},
-		{"destination.ip", w.block}, {"destination.port", w.portForm}, {"connection.sni", w.form(serverName)},
-		{"experimental.envoy.filters." + pair.OtherNamespace + "[" + pair.OtherKey + "]", w.form(claim)},
+		{"request.headers[x-a]", w.patternFunc(kindHeaderValue)}, {"request.headers[User-Agent]", w.patternFunc(kindHeaderValue)}, {"request.headers[:method]", w.patternFunc(kindMethod)},
+		{"request.headers[host]", w.patternFunc(kindHost)},
+		{"source.ip", w.randomIPBlock}, {"remote.ip", w.randomIPBlock}, {"source.namespace", w.namespacePattern}, {"source.principal", w.principalPattern},
+		{"source.serviceAccount", w.randomServiceAccount}, {"source.trustDomain", w.trustDomainPattern},
+		{"request.auth.principal", w.requestPrincipalPattern}, {"request.auth.audiences", w.patternFunc(kindClaim)}, {"request.auth.presenter", w.patternFunc(kindClaim)},
+		{"request.auth.claims[groups]", w.patternFunc(kindClaim)}, {"request.auth.claims[nested][sub]", w.patternFunc(kindClaim)},
+		{"destination.ip", w.randomIPBlock}, {"destination.port", w.randomPortString}, {"connection.sni", w.patternFunc(kindServerName)},
+		{"experimental.envoy.filters." + pair.OtherNamespace + "[" + pair.OtherKey + "]", w.patternFunc(kindClaim)},
 	})
 	c := &securityv1beta1.Condition{Key: k.name}
 	if !w.oneIn(4) {
-		c.Values = some(w, 1, 2, k.value)
+		c.Values = randomSlice(w, 1, 2, k.value)
 	}
 	if len(c.Values) == 0 || w.oneIn(4) {
-		c.NotValues = some(w, 1, 2, k.value)
+		c.NotValues = randomSlice(w, 1, 2, k.value)
 	}
 	return c
 }
 
 // form writes a word in the ways of Istio's API: as it is, x*, *x, or * alone.
-func (w World) form(k kind) func() string {
+func (w Generator) patternFunc(k valueKind) func() string {
 	return func() string {
-		s := strings.Trim(w.nonEmpty(k), "*")
+		s := strings.Trim(w.nonEmptyWord(k), "*")
 		if s == "" {
 			return "*"
 		}
@@ -185,42 +185,42 @@ func (w World) form(k kind) func() string {
 	}
 }
 
-func (w World) principalForm() string {
-	if s := strings.TrimPrefix(w.form(principal)(), "spiffe://"); s != "" {
+func (w Generator) principalPattern() string {
+	if s := strings.TrimPrefix(w.patternFunc(kindPrincipal)(), "spiffe://"); s != "" {
 		return s
 	}
 	return "*"
 }
 
-func (w World) requestPrincipal() string {
+func (w Generator) requestPrincipalPattern() string {
 	return pick(w, []string{"*", "issuer/subject", "https://issuer.example/subject", "issuer/*", "*/subject", "*ssuer/subject", "issuer/sub*", "iss*", "*ject", "issuer"})
 }
 
-func (w World) namespaceForm() string {
+func (w Generator) namespacePattern() string {
 	return pick(w, []string{"shop", "default", "sh*", "*op", "*", "shop-2", "s*p"})
 }
 
-func (w World) serviceAccount() string {
+func (w Generator) randomServiceAccount() string {
 	return pick(w, []string{"web", "api", "shop/web", "default/web", "shop-2/web.v2", "shop/x"})
 }
 
-func (w World) trustDomain() string {
+func (w Generator) trustDomainPattern() string {
 	return pick(w, []string{"cluster.local", "td.example", "*", "td.*", "*.local", "clusterXlocal"})
 }
 
-func (w World) portForm() string { return fmt.Sprint(w.port()) }
+func (w Generator) randomPortString() string { return fmt.Sprint(w.randomPort()) }
 
-func (w World) block() string {
-	addr := pick(w, addresses)
+func (w Generator) randomIPBlock() string {
+	addr := pick(w, sampleAddrs)
 	if w.oneIn(3) {
 		return addr.String()
 	}
 	return fmt.Sprintf("%s/%d", addr, pick(w, []int{0, 8, 16, 24, 31, 32, 64, 96, 128})%(addr.BitLen()+1))
 }
 
-func (w World) pathForm() string {
+func (w Generator) pathPattern() string {
 	if w.oneIn(4) {
 		return pick(w, []string{"/admin/{*}", "/admin/{**}", "/{*}/b/{*}", "/api/{**}", "/{**}/c", "/api/{*}/items/{**}"})
 	}
-	return w.form(path)()
+	return w.patternFunc(kindPath)()
 }

@@ -15,24 +15,24 @@ import (
 
 // Raw makes a set of RBAC protobufs that no front end would write: any matcher anywhere, nested. For a network set the
 // matchers of HTTP are left out, which Envoy's network filter refuses.
-func (w World) Raw(network bool) *pair.Set {
+func (w Generator) RawSet(network bool) *pair.Set {
 	s := &pair.Set{Network: network}
-	r := raw{w, network}
+	r := rawGenerator{w, network}
 	for range pick(w, []int{1, 1, 1, 2, 3, pair.MaxFilters}) {
 		var f pair.Filter
 		if !w.oneIn(8) {
-			f.Rules = r.rules()
+			f.Rules = r.randomRules()
 		}
 		if w.oneIn(3) {
-			f.Shadow = r.rules()
+			f.ShadowRules = r.randomRules()
 		}
 		s.Filters = append(s.Filters, f)
 	}
 	return s
 }
 
-type raw struct {
-	World
+type rawGenerator struct {
+	Generator
 	network bool
 }
 
@@ -43,23 +43,23 @@ var policyNames = []string{
 	"\u2028", `q"uote\`, "10", "9", "none", "Z", "zz", "<x>", "a\u00a0b", "\U0001F600", "\uffff", "a]b", "%41",
 }
 
-func (w raw) rules() *rbacv3.RBAC {
+func (w rawGenerator) randomRules() *rbacv3.RBAC {
 	m := &rbacv3.RBAC{
-		Action:   pick(w.World, []rbacv3.RBAC_Action{rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG}),
+		Action:   pick(w.Generator, []rbacv3.RBAC_Action{rbacv3.RBAC_ALLOW, rbacv3.RBAC_ALLOW, rbacv3.RBAC_DENY, rbacv3.RBAC_DENY, rbacv3.RBAC_LOG}),
 		Policies: map[string]*rbacv3.Policy{},
 	}
-	for range pick(w.World, []int{0, 1, 1, 2, 2, 3, 5}) {
-		m.Policies[pick(w.World, policyNames)] = &rbacv3.Policy{
-			Permissions: some(w.World, 1, 2, func() *rbacv3.Permission { return w.permission(2) }),
-			Principals:  some(w.World, 1, 2, func() *rbacv3.Principal { return w.principal(2) }),
+	for range pick(w.Generator, []int{0, 1, 1, 2, 2, 3, 5}) {
+		m.Policies[pick(w.Generator, policyNames)] = &rbacv3.Policy{
+			Permissions: randomSlice(w.Generator, 1, 2, func() *rbacv3.Permission { return w.randomPermission(2) }),
+			Principals:  randomSlice(w.Generator, 1, 2, func() *rbacv3.Principal { return w.randomPrincipal(2) }),
 		}
 	}
 	return m
 }
 
-func (w raw) permission(depth int) *rbacv3.Permission {
+func (w rawGenerator) randomPermission(depth int) *rbacv3.Permission {
 	set := func() *rbacv3.Permission_Set {
-		return &rbacv3.Permission_Set{Rules: some(w.World, 1, 3, func() *rbacv3.Permission { return w.permission(depth - 1) })}
+		return &rbacv3.Permission_Set{Rules: randomSlice(w.Generator, 1, 3, func() *rbacv3.Permission { return w.randomPermission(depth - 1) })}
 	}
 	m := &rbacv3.Permission{}
 	if depth > 0 && w.oneIn(2) {
@@ -69,7 +69,7 @@ func (w raw) permission(depth int) *rbacv3.Permission {
 		case 1:
 			m.Rule = &rbacv3.Permission_OrRules{OrRules: set()}
 		default:
-			m.Rule = &rbacv3.Permission_NotRule{NotRule: w.permission(depth - 1)}
+			m.Rule = &rbacv3.Permission_NotRule{NotRule: w.randomPermission(depth - 1)}
 		}
 		return m
 	}
@@ -79,25 +79,25 @@ func (w raw) permission(depth int) *rbacv3.Permission {
 	}
 	switch n {
 	case 0, 1, 2:
-		m.Rule = &rbacv3.Permission_Header{Header: w.header()}
+		m.Rule = &rbacv3.Permission_Header{Header: w.headerMatcher()}
 	case 3, 4, 5:
-		m.Rule = &rbacv3.Permission_UrlPath{UrlPath: w.urlPath()}
+		m.Rule = &rbacv3.Permission_UrlPath{UrlPath: w.pathMatcher()}
 	case 6, 7:
-		m.Rule = &rbacv3.Permission_UriTemplate{UriTemplate: w.template()}
+		m.Rule = &rbacv3.Permission_UriTemplate{UriTemplate: w.templateMatcher()}
 	case 8:
-		m.Rule = &rbacv3.Permission_DestinationIp{DestinationIp: w.cidr()}
+		m.Rule = &rbacv3.Permission_DestinationIp{DestinationIp: w.randomCIDR()}
 	case 9:
-		m.Rule = &rbacv3.Permission_DestinationPort{DestinationPort: uint32(w.port())}
+		m.Rule = &rbacv3.Permission_DestinationPort{DestinationPort: uint32(w.randomPort())}
 	case 10:
-		start := int32(w.port())
+		start := int32(w.randomPort())
 		m.Rule = &rbacv3.Permission_DestinationPortRange{DestinationPortRange: &typev3.Int32Range{Start: start, End: start + 1 + int32(w.IntN(65536-int(start)))}}
 	case 11:
-		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.text(serverName)}
+		m.Rule = &rbacv3.Permission_RequestedServerName{RequestedServerName: w.stringMatcher(kindServerName)}
 	case 12:
 		if w.oneIn(2) {
-			m.Rule = &rbacv3.Permission_Metadata{Metadata: w.metadata()}
+			m.Rule = &rbacv3.Permission_Metadata{Metadata: w.metadataMatcher()}
 		} else {
-			m.Rule = &rbacv3.Permission_SourcedMetadata{SourcedMetadata: w.sourcedMetadata()}
+			m.Rule = &rbacv3.Permission_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
 		}
 	default:
 		m.Rule = &rbacv3.Permission_Any{Any: true}
@@ -105,9 +105,9 @@ func (w raw) permission(depth int) *rbacv3.Permission {
 	return m
 }
 
-func (w raw) principal(depth int) *rbacv3.Principal {
+func (w rawGenerator) randomPrincipal(depth int) *rbacv3.Principal {
 	set := func() *rbacv3.Principal_Set {
-		return &rbacv3.Principal_Set{Ids: some(w.World, 1, 3, func() *rbacv3.Principal { return w.principal(depth - 1) })}
+		return &rbacv3.Principal_Set{Ids: randomSlice(w.Generator, 1, 3, func() *rbacv3.Principal { return w.randomPrincipal(depth - 1) })}
 	}
 	m := &rbacv3.Principal{}
 	if depth > 0 && w.oneIn(2) {
@@ -117,7 +117,7 @@ func (w raw) principal(depth int) *rbacv3.Principal {
 		case 1:
 			m.Identifier = &rbacv3.Principal_OrIds{OrIds: set()}
 		default:
-			m.Identifier = &rbacv3.Principal_NotId{NotId: w.principal(depth - 1)}
+			m.Identifier = &rbacv3.Principal_NotId{NotId: w.randomPrincipal(depth - 1)}
 		}
 		return m
 	}
@@ -127,44 +127,44 @@ func (w raw) principal(depth int) *rbacv3.Principal {
 	}
 	switch n {
 	case 0, 1, 2:
-		m.Identifier = &rbacv3.Principal_Header{Header: w.header()}
+		m.Identifier = &rbacv3.Principal_Header{Header: w.headerMatcher()}
 	case 3:
-		m.Identifier = &rbacv3.Principal_UrlPath{UrlPath: w.urlPath()}
+		m.Identifier = &rbacv3.Principal_UrlPath{UrlPath: w.pathMatcher()}
 	case 4:
-		m.Identifier = &rbacv3.Principal_SourceIp{SourceIp: w.cidr()}
+		m.Identifier = &rbacv3.Principal_SourceIp{SourceIp: w.randomCIDR()}
 	case 5:
-		m.Identifier = &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: w.cidr()}
+		m.Identifier = &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: w.randomCIDR()}
 	case 6:
-		m.Identifier = &rbacv3.Principal_RemoteIp{RemoteIp: w.cidr()}
+		m.Identifier = &rbacv3.Principal_RemoteIp{RemoteIp: w.randomCIDR()}
 	case 7:
 		a := &rbacv3.Principal_Authenticated{}
 		if !w.oneIn(4) {
-			a.PrincipalName = w.text(pick(w.World, []kind{principal, subject}))
+			a.PrincipalName = w.stringMatcher(pick(w.Generator, []valueKind{kindPrincipal, kindSubject}))
 		}
 		m.Identifier = &rbacv3.Principal_Authenticated_{Authenticated: a}
 	case 8, 9:
-		m.Identifier = &rbacv3.Principal_FilterState{FilterState: w.filterState()}
+		m.Identifier = &rbacv3.Principal_FilterState{FilterState: w.filterStateMatcher()}
 	case 10, 11:
-		m.Identifier = &rbacv3.Principal_Metadata{Metadata: w.metadata()}
+		m.Identifier = &rbacv3.Principal_Metadata{Metadata: w.metadataMatcher()}
 	case 12:
-		m.Identifier = &rbacv3.Principal_SourcedMetadata{SourcedMetadata: w.sourcedMetadata()}
+		m.Identifier = &rbacv3.Principal_SourcedMetadata{SourcedMetadata: w.sourcedMetadataMatcher()}
 	default:
 		m.Identifier = &rbacv3.Principal_Any{Any: true}
 	}
 	return m
 }
 
-func (w raw) urlPath() *matcherv3.PathMatcher {
-	return &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: w.text(path)}}
+func (w rawGenerator) pathMatcher() *matcherv3.PathMatcher {
+	return &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{Path: w.stringMatcher(kindPath)}}
 }
 
-var templates = []string{
+var pathTemplates = []string{
 	"/*", "/**", "/admin/*", "/admin/**", "/*/b/*", "/api/{version}/items/{id}", "/api/{rest=**}", "/public/*.html", "/{a=*}/x/{b=**}", "/a/b/c",
 	"/a/**/c", "/**/c.html", "/api/{v=v1/*}/1", "/{x}/{y}.json", "/~a/*", "/a%2fb/*", "/*/**",
 }
 
-func (w raw) template() *corev3.TypedExtensionConfig {
-	a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: pick(w.World, templates)})
+func (w rawGenerator) templateMatcher() *corev3.TypedExtensionConfig {
+	a, err := anypb.New(&uritemplatev3.UriTemplateMatchConfig{PathTemplate: pick(w.Generator, pathTemplates)})
 	if err != nil {
 		panic(fmt.Sprint("marshalling a template: ", err)) // cannot be
 	}

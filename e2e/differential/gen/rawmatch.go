@@ -14,22 +14,22 @@ import (
 )
 
 // kindOf says what the values of a header stand for.
-func kindOf(header string) kind {
+func headerValueKind(header string) valueKind {
 	switch header {
 	case ":method":
-		return method
+		return kindMethod
 	case ":authority", "host":
-		return host
+		return kindHost
 	case ":path":
-		return path
+		return kindPath
 	}
-	return headerValue
+	return kindHeaderValue
 }
 
 // header makes a matcher with the fields of today or the deprecated ones.
-func (w raw) header() *routev3.HeaderMatcher {
-	name := pick(w.World, headerNames)
-	k := kindOf(name)
+func (w rawGenerator) headerMatcher() *routev3.HeaderMatcher {
+	name := pick(w.Generator, headerNames)
+	k := headerValueKind(name)
 	m := &routev3.HeaderMatcher{Name: name, InvertMatch: w.oneIn(4), TreatMissingHeaderAsEmpty: w.oneIn(4)}
 	switch w.IntN(14) {
 	case 0:
@@ -39,25 +39,25 @@ func (w raw) header() *routev3.HeaderMatcher {
 		start := int64(w.IntN(12) - 2)
 		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_RangeMatch{RangeMatch: &typev3.Int64Range{Start: start, End: start + int64(w.IntN(10))}}
 	case 4:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ExactMatch{ExactMatch: w.word(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ExactMatch{ExactMatch: w.randomWord(k)}
 	case 5:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PrefixMatch{PrefixMatch: w.nonEmpty(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_PrefixMatch{PrefixMatch: w.nonEmptyWord(k)}
 	case 6:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SuffixMatch{SuffixMatch: w.nonEmpty(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SuffixMatch{SuffixMatch: w.nonEmptyWord(k)}
 	case 7:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: w.nonEmpty(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: w.nonEmptyWord(k)}
 	case 8:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SafeRegexMatch{SafeRegexMatch: w.regex(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_SafeRegexMatch{SafeRegexMatch: w.regexMatcher(k)}
 	default:
-		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: w.text(k)}
+		m.HeaderMatchSpecifier = &routev3.HeaderMatcher_StringMatch{StringMatch: w.stringMatcher(k)}
 	}
 	return m
 }
 
-func (w raw) filterState() *matcherv3.FilterStateMatcher {
+func (w rawGenerator) filterStateMatcher() *matcherv3.FilterStateMatcher {
 	if w.oneIn(4) && !w.network {
-		ranges := some(w.World, 1, 2, func() *xdscorev3.CidrRange {
-			r := w.cidr()
+		ranges := randomSlice(w.Generator, 1, 2, func() *xdscorev3.CidrRange {
+			r := w.randomCIDR()
 			return &xdscorev3.CidrRange{AddressPrefix: r.GetAddressPrefix(), PrefixLen: r.GetPrefixLen()}
 		})
 		return &matcherv3.FilterStateMatcher{Key: pair.AddressKey, Matcher: &matcherv3.FilterStateMatcher_AddressMatch{
@@ -68,22 +68,22 @@ func (w raw) filterState() *matcherv3.FilterStateMatcher {
 	if w.oneIn(10) {
 		key = "differential.absent"
 	}
-	return &matcherv3.FilterStateMatcher{Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.text(principal)}}
+	return &matcherv3.FilterStateMatcher{Key: key, Matcher: &matcherv3.FilterStateMatcher_StringMatch{StringMatch: w.stringMatcher(kindPrincipal)}}
 }
 
-func (w raw) sourcedMetadata() *rbacv3.SourcedMetadata {
-	m := &rbacv3.SourcedMetadata{MetadataMatcher: w.metadata()}
+func (w rawGenerator) sourcedMetadataMatcher() *rbacv3.SourcedMetadata {
+	m := &rbacv3.SourcedMetadata{MetadataMatcher: w.metadataMatcher()}
 	if !w.oneIn(3) {
 		m.MetadataSource = rbacv3.MetadataSource_ROUTE
 		m.MetadataMatcher.Filter = pair.RouteNamespace
-		m.MetadataMatcher.Path = keys(pick(w.World, []string{"tier", "level", "on", "tags", "absent"}))
+		m.MetadataMatcher.Path = metadataPath(pick(w.Generator, []string{"tier", "level", "on", "tags", "absent"}))
 	}
 	return m
 }
 
 var claimNames = []string{"iss", "sub", "aud", "azp", "groups", "nested", "level", "ok", "nothing"}
 
-func keys(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
+func metadataPath(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 	var all []*matcherv3.MetadataMatcher_PathSegment
 	for _, name := range names {
 		all = append(all, &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: name}})
@@ -91,29 +91,29 @@ func keys(names ...string) []*matcherv3.MetadataMatcher_PathSegment {
 	return all
 }
 
-func (w raw) metadata() *matcherv3.MetadataMatcher {
-	m := &matcherv3.MetadataMatcher{Filter: pair.JWTNamespace, Invert: w.oneIn(4), Value: w.value(2)}
+func (w rawGenerator) metadataMatcher() *matcherv3.MetadataMatcher {
+	m := &matcherv3.MetadataMatcher{Filter: pair.JWTNamespace, Invert: w.oneIn(4), Value: w.valueMatcher(2)}
 	switch w.IntN(8) {
 	case 0:
-		m.Filter, m.Path = pair.OtherNamespace, keys(pair.OtherKey)
+		m.Filter, m.Path = pair.OtherNamespace, metadataPath(pair.OtherKey)
 	case 1:
-		m.Path = keys(pair.JWTPayload, "nested", pick(w.World, claimNames))
+		m.Path = metadataPath(pair.JWTPayload, "nested", pick(w.Generator, claimNames))
 	case 2:
-		m.Filter, m.Path = "differential.absent", keys("a")
+		m.Filter, m.Path = "differential.absent", metadataPath("a")
 	default:
-		m.Path = keys(pair.JWTPayload, pick(w.World, claimNames))
+		m.Path = metadataPath(pair.JWTPayload, pick(w.Generator, claimNames))
 	}
 	return m
 }
 
-func (w raw) value(depth int) *matcherv3.ValueMatcher {
+func (w rawGenerator) valueMatcher(depth int) *matcherv3.ValueMatcher {
 	m := &matcherv3.ValueMatcher{}
 	switch n := w.IntN(10); {
 	case depth > 0 && n == 0:
-		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.value(depth - 1)}}}
+		m.MatchPattern = &matcherv3.ValueMatcher_ListMatch{ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: w.valueMatcher(depth - 1)}}}
 	case depth > 0 && n == 1:
 		m.MatchPattern = &matcherv3.ValueMatcher_OrMatch{OrMatch: &matcherv3.OrMatcher{
-			ValueMatchers: some(w.World, 2, 3, func() *matcherv3.ValueMatcher { return w.value(depth - 1) }),
+			ValueMatchers: randomSlice(w.Generator, 2, 3, func() *matcherv3.ValueMatcher { return w.valueMatcher(depth - 1) }),
 		}}
 	case n == 2:
 		m.MatchPattern = &matcherv3.ValueMatcher_NullMatch_{NullMatch: &matcherv3.ValueMatcher_NullMatch{}}
@@ -122,23 +122,23 @@ func (w raw) value(depth int) *matcherv3.ValueMatcher {
 	case n == 4:
 		m.MatchPattern = &matcherv3.ValueMatcher_PresentMatch{PresentMatch: !w.oneIn(3)}
 	case n == 5:
-		d := &matcherv3.DoubleMatcher{MatchPattern: &matcherv3.DoubleMatcher_Exact{Exact: pick(w.World, numbers)}}
+		d := &matcherv3.DoubleMatcher{MatchPattern: &matcherv3.DoubleMatcher_Exact{Exact: pick(w.Generator, sampleNumbers)}}
 		if w.oneIn(2) {
-			start := pick(w.World, numbers)
-			d.MatchPattern = &matcherv3.DoubleMatcher_Range{Range: &typev3.DoubleRange{Start: start, End: start + pick(w.World, []float64{0, 0.5, 1, 100})}}
+			start := pick(w.Generator, sampleNumbers)
+			d.MatchPattern = &matcherv3.DoubleMatcher_Range{Range: &typev3.DoubleRange{Start: start, End: start + pick(w.Generator, []float64{0, 0.5, 1, 100})}}
 		}
 		m.MatchPattern = &matcherv3.ValueMatcher_DoubleMatch{DoubleMatch: d}
 	default:
-		m.MatchPattern = &matcherv3.ValueMatcher_StringMatch{StringMatch: w.text(claim)}
+		m.MatchPattern = &matcherv3.ValueMatcher_StringMatch{StringMatch: w.stringMatcher(kindClaim)}
 	}
 	return m
 }
 
-var numbers = []float64{0, 1, 1.5, 2, 3, -1, 1e300, 9007199254740993}
+var sampleNumbers = []float64{0, 1, 1.5, 2, 3, -1, 1e300, 9007199254740993}
 
 // cidr makes a range around one of the world's addresses.
-func (w World) cidr() *corev3.CidrRange {
-	addr := pick(w, addresses)
+func (w Generator) randomCIDR() *corev3.CidrRange {
+	addr := pick(w, sampleAddrs)
 	m := &corev3.CidrRange{AddressPrefix: addr.String()}
 	if !w.oneIn(10) { // absent is 0
 		m.PrefixLen = wrapperspb.UInt32(uint32(pick(w, []int{0, 1, 7, 8, 9, 15, 16, 24, 31, 32, 33, 48, 64, 96, 104, 112, 127, 128})))

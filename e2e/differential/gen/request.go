@@ -21,58 +21,58 @@ func sortedKeys(m protoreflect.Map) []protoreflect.MapKey {
 }
 
 // Requests makes n requests aimed at the edges of a set's policies.
-func (w World) Requests(s *pair.Set, n int) []*pair.Request {
-	c := w.constants(s)
+func (w Generator) Requests(s *pair.Set, n int) []*pair.Request {
+	c := w.extractConstants(s)
 	all := make([]*pair.Request, 0, n)
 	for range n {
 		r := &pair.Request{HTTP: !s.Network, Principal: w.principalValue(c)}
 		if r.HTTP {
-			w.http(c, r)
+			w.fillHTTPRequest(c, r)
 		} else {
-			r.Principal = valid(r.Principal) // it travels as metadata, which is UTF-8
+			r.Principal = validUTF8(r.Principal) // it travels as metadata, which is UTF-8
 		}
 		all = append(all, r)
 	}
 	return all
 }
 
-func (w World) http(c *constants, r *pair.Request) {
+func (w Generator) fillHTTPRequest(c *policyConstants, r *pair.Request) {
 	r.Method = w.methodValue(c)
-	r.Target = w.target(c)
-	r.Host = onTheWire(w.aimed(slices.Concat(c.headers[":authority"], c.headers["host"]), host))
+	r.Target = w.requestTarget(c)
+	r.Host = sanitizeHeaderValue(w.nearConstant(slices.Concat(c.headers[":authority"], c.headers["host"]), kindHost))
 	if w.oneIn(6) {
-		r.Host = w.hostForm(r.Host)
+		r.Host = w.hostVariant(r.Host)
 	}
 	if !w.oneIn(20) {
-		r.Host = legalHost(r.Host)
+		r.Host = sanitizeHost(r.Host)
 	}
 	if w.oneIn(3) {
-		r.Claims = carried(w.claims(c))
+		r.Claims = dropIfTooLarge(w.randomClaims(c))
 	}
 	if w.oneIn(6) {
-		r.Other = carried(w.claimValue(c.claims[pair.OtherKey], 1))
+		r.OtherMetadata = dropIfTooLarge(w.claimValue(c.claims[pair.OtherKey], 1))
 	}
 	if w.oneIn(6) {
-		r.Address = pick(w, addresses).String()
+		r.FilterStateAddress = pick(w, sampleAddrs).String()
 	}
 	for _, name := range headerNames {
 		if name[0] != ':' && name != "host" && !w.oneIn(3) {
-			w.lines(c, r, name)
+			w.addHeaderLines(c, r, name)
 		}
 	}
 	if w.oneIn(4) {
-		list := some(w, 1, 3, func() string {
-			return pick(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"), pick(w, addresses).String(), pick(w, addresses).String(), ""))
+		list := randomSlice(w, 1, 3, func() string {
+			return pick(w, append(strings.Fields("unknown 10.0.0.1:80 [2001:db8::1] 10.0.0.256"), pick(w, sampleAddrs).String(), pick(w, sampleAddrs).String(), ""))
 		})
-		r.Lines = append(r.Lines, pair.Line{Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pick(w, []string{",", ", "})), " ")})
+		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{Name: "x-forwarded-for", Value: strings.Trim(strings.Join(list, pick(w, []string{",", ", "})), " ")})
 	}
-	w.Shuffle(len(r.Lines), func(i, j int) { r.Lines[i], r.Lines[j] = r.Lines[j], r.Lines[i] })
+	w.Shuffle(len(r.HeaderLines), func(i, j int) { r.HeaderLines[i], r.HeaderLines[j] = r.HeaderLines[j], r.HeaderLines[i] })
 }
 
 // lines adds a header if the set asks for it, and sometimes if not: on one line, seldom on several.
-func (w World) lines(c *constants, r *pair.Request, name string) {
-	values, asked := c.headers[strings.ToLower(name)]
-	if !asked && !w.oneIn(10) || slices.ContainsFunc(r.Lines, func(l pair.Line) bool { return strings.EqualFold(l.Name, name) }) {
+func (w Generator) addHeaderLines(c *policyConstants, r *pair.Request, name string) {
+	values, referenced := c.headers[strings.ToLower(name)]
+	if !referenced && !w.oneIn(10) || slices.ContainsFunc(r.HeaderLines, func(l pair.HeaderLine) bool { return strings.EqualFold(l.Name, name) }) {
 		return
 	}
 	n := 1
@@ -84,30 +84,30 @@ func (w World) lines(c *constants, r *pair.Request, name string) {
 		if w.oneIn(4) {
 			spelled = strings.ToUpper(name)
 		}
-		r.Lines = append(r.Lines, pair.Line{Name: spelled, Value: onTheWire(w.aimed(values, headerValue))})
+		r.HeaderLines = append(r.HeaderLines, pair.HeaderLine{Name: spelled, Value: sanitizeHeaderValue(w.nearConstant(values, kindHeaderValue))})
 	}
 }
 
 // aimed is one of the set's constants, one of the world's, or what is beside one.
-func (w World) aimed(constants []string, k kind) string {
+func (w Generator) nearConstant(constants []string, k valueKind) string {
 	if len(constants) == 0 || w.oneIn(5) {
-		constants = words[k]
+		constants = vocabulary[k]
 	}
-	return w.beside(pick(w, constants))
+	return w.mutate(pick(w, constants))
 }
 
-func (w World) principalValue(c *constants) string {
+func (w Generator) principalValue(c *policyConstants) string {
 	if w.oneIn(5) {
 		return ""
 	}
-	return onTheWire(w.aimed(c.principals, principal))
+	return sanitizeHeaderValue(w.nearConstant(c.principals, kindPrincipal))
 }
 
 // methodValue is a token (RFC 9110, 5.6.2) as far as the words are.
-func (w World) methodValue(c *constants) string {
-	m := pick(w, words[method])
+func (w Generator) methodValue(c *policyConstants) string {
+	m := pick(w, vocabulary[kindMethod])
 	if from := c.headers[":method"]; len(from) > 0 && !w.oneIn(4) {
-		m = w.beside(pick(w, from))
+		m = w.mutate(pick(w, from))
 	}
 	m = strings.Map(func(c rune) rune {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || c >= '0' && c <= '9' || strings.ContainsRune("-._!", c) {
@@ -122,7 +122,7 @@ func (w World) methodValue(c *constants) string {
 }
 
 // legalHost leaves out what makes a host one that no filter ever sees.
-func legalHost(s string) string {
+func sanitizeHost(s string) string {
 	return strings.Map(func(c rune) rune {
 		if 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || strings.ContainsRune("-._~:[]!$&'()*+,;=%", c) {
 			return c
@@ -132,18 +132,18 @@ func legalHost(s string) string {
 }
 
 // hostForm writes a host in another form, which means the same to some and not to others.
-func (w World) hostForm(s string) string {
+func (w Generator) hostVariant(s string) string {
 	return pick(w, []string{s + ":80", s + ":8080", s + ".", strings.ToUpper(s), s + ":", "[" + s + "]", strings.TrimSuffix(s, ":8080"), "x." + s, s + ":0"})
 }
 
 // target makes a path and query.
-func (w World) target(c *constants) string {
-	s := pick(w, words[path])
+func (w Generator) requestTarget(c *policyConstants) string {
+	s := pick(w, vocabulary[kindPath])
 	if from := slices.Concat(c.paths, c.paths, c.headers[":path"]); len(from) > 0 && !w.oneIn(5) {
 		s = pick(w, from)
 	}
 	for w.oneIn(2) {
-		s = w.pathStep(s)
+		s = w.mutatePath(s)
 	}
 	if w.oneIn(6) {
 		s += "?" + pick(w, []string{"", "q=1", "a=/../b", "x?y", "p=//", "q=%2f", "#", "q#f"})
@@ -167,7 +167,7 @@ func (w World) target(c *constants) string {
 	return s
 }
 
-func (w World) pathStep(s string) string {
+func (w Generator) mutatePath(s string) string {
 	at := 0
 	if s != "" {
 		at = w.IntN(len(s))
@@ -190,11 +190,11 @@ func (w World) pathStep(s string) string {
 	case 5:
 		return strings.ReplaceAll(s, "%", "%25")
 	}
-	return w.step(s)
+	return w.mutateOnce(s)
 }
 
 // claims makes a JWT payload.
-func (w World) claims(c *constants) *structpb.Value {
+func (w Generator) randomClaims(c *policyConstants) *structpb.Value {
 	fields := map[string]*structpb.Value{}
 	for _, name := range claimNames {
 		if len(c.claims[name]) > 0 || w.oneIn(3) {
@@ -208,29 +208,29 @@ func (w World) claims(c *constants) *structpb.Value {
 }
 
 // carried is a value that the header to the reference can carry: its filter takes no more than 8 KiB of base64.
-func carried(v *structpb.Value) *structpb.Value {
+func dropIfTooLarge(v *structpb.Value) *structpb.Value {
 	if proto.Size(v) > 6000 {
 		return nil
 	}
 	return v
 }
 
-func (w World) claimValue(constants []string, depth int) *structpb.Value {
+func (w Generator) claimValue(constants []string, depth int) *structpb.Value {
 	switch n := w.IntN(12); {
 	case n == 0:
 		return structpb.NewNullValue()
 	case n == 1:
 		return structpb.NewBoolValue(w.oneIn(2))
 	case n == 2:
-		return structpb.NewNumberValue(pick(w, numbers) + pick(w, []float64{0, 0, 0.25}))
+		return structpb.NewNumberValue(pick(w, sampleNumbers) + pick(w, []float64{0, 0, 0.25}))
 	case depth > 0 && n < 5:
-		return structpb.NewListValue(&structpb.ListValue{Values: some(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) })})
+		return structpb.NewListValue(&structpb.ListValue{Values: randomSlice(w, 0, 3, func() *structpb.Value { return w.claimValue(constants, depth-1) })})
 	case depth > 0 && n == 5:
 		fields := map[string]*structpb.Value{}
-		for _, name := range some(w, 0, 3, func() string { return pick(w, claimNames) }) {
+		for _, name := range randomSlice(w, 0, 3, func() string { return pick(w, claimNames) }) {
 			fields[name] = w.claimValue(constants, depth-1)
 		}
 		return structpb.NewStructValue(&structpb.Struct{Fields: fields})
 	}
-	return structpb.NewStringValue(valid(w.aimed(constants, claim)))
+	return structpb.NewStringValue(validUTF8(w.nearConstant(constants, kindClaim)))
 }

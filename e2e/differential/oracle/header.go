@@ -12,7 +12,7 @@ import (
 
 // OneLine are the headers that Envoy 1.40 keeps on one line: further lines are appended to the first, after a comma. Of all
 // others the lines stay apart. (What its connection manager removes from a request is not here.)
-var OneLine = []string{
+var InlineHeaders = []string{
 	"accept", "accept-encoding", "access-control-request-headers", "access-control-request-method",
 	"access-control-request-private-network", "authentication", "authorization", "cache-control", "content-encoding",
 	"content-type", "expect", "grpc-accept-encoding", "grpc-timeout", "if-match", "if-modified-since", "if-none-match",
@@ -23,7 +23,7 @@ var OneLine = []string{
 }
 
 // lines are the values of a header or pseudo-header as they came.
-func (w *world) lines(name string) []string {
+func (w *evaluator) headerValues(name string) []string {
 	if !w.HTTP {
 		return nil
 	}
@@ -53,9 +53,9 @@ func (w *world) lines(name string) []string {
 	}
 }
 
-func (w *world) header(m *routev3.HeaderMatcher, certain bool) bool {
+func (w *evaluator) matchHeader(m *routev3.HeaderMatcher, certain bool) bool {
 	name := strings.ToLower(m.GetName())
-	values := w.lines(name)
+	values := w.headerValues(name)
 	if len(values) == 0 && m.GetTreatMissingHeaderAsEmpty() {
 		values = []string{""}
 	}
@@ -69,34 +69,34 @@ func (w *world) header(m *routev3.HeaderMatcher, certain bool) bool {
 		return false
 	}
 	invert := m.GetInvertMatch()
-	if certain == invert && w.with&HostCase != 0 && (name == ":authority" || name == "host") { // the test itself is read as possibly
-		m = anyCase(m)
+	if certain == invert && w.exceptions&HostCase != 0 && (name == ":authority" || name == "host") { // the test itself is read as possibly
+		m = caseInsensitive(m)
 	}
-	test := func(v string) bool { return value(m, v) != invert }
-	if w.with&RepeatedHeader == 0 || len(values) == 1 {
-		if slices.Contains(OneLine, name) {
-			values = []string{join(name, values)}
+	test := func(v string) bool { return matchHeaderValue(m, v) != invert }
+	if w.exceptions&RepeatedHeader == 0 || len(values) == 1 {
+		if slices.Contains(InlineHeaders, name) {
+			values = []string{joinHeaderValues(name, values)}
 		}
 		// The inversion is of the result for all the lines together.
-		return slices.ContainsFunc(values, func(v string) bool { return value(m, v) }) != invert
+		return slices.ContainsFunc(values, func(v string) bool { return matchHeaderValue(m, v) }) != invert
 	}
-	joined := test(join(name, values))
+	joined := test(joinHeaderValues(name, values))
 	if certain {
 		fails := func(v string) bool { return !test(v) }
-		return !slices.ContainsFunc(values, fails) && (joined || !slices.Contains(OneLine, name))
+		return !slices.ContainsFunc(values, fails) && (joined || !slices.Contains(InlineHeaders, name))
 	}
 	return slices.ContainsFunc(values, test) || joined
 }
 
 // join makes one line. On that of a header that Envoy keeps on one, empty values leave nothing.
-func join(name string, values []string) string {
-	if slices.Contains(OneLine, name) {
+func joinHeaderValues(name string, values []string) string {
+	if slices.Contains(InlineHeaders, name) {
 		values = slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == "" })
 	}
 	return strings.Join(values, ",")
 }
 
-func value(m *routev3.HeaderMatcher, v string) bool {
+func matchHeaderValue(m *routev3.HeaderMatcher, v string) bool {
 	switch match := m.GetHeaderMatchSpecifier().(type) {
 	case *routev3.HeaderMatcher_ExactMatch:
 		return match.ExactMatch == "" || v == match.ExactMatch
@@ -107,9 +107,9 @@ func value(m *routev3.HeaderMatcher, v string) bool {
 	case *routev3.HeaderMatcher_ContainsMatch:
 		return strings.Contains(v, match.ContainsMatch)
 	case *routev3.HeaderMatcher_SafeRegexMatch:
-		return regex(match.SafeRegexMatch, v)
+		return matchRegex(match.SafeRegexMatch, v)
 	case *routev3.HeaderMatcher_StringMatch:
-		return text(match.StringMatch, v)
+		return matchString(match.StringMatch, v)
 	case *routev3.HeaderMatcher_RangeMatch:
 		n, err := strconv.ParseInt(strings.Trim(v, " \t\n\v\f\r"), 10, 64)
 		return err == nil && match.RangeMatch.GetStart() <= n && n < match.RangeMatch.GetEnd()
@@ -118,7 +118,7 @@ func value(m *routev3.HeaderMatcher, v string) bool {
 }
 
 // anyCase is the matcher of a host without regard to case.
-func anyCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
+func caseInsensitive(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	m = proto.Clone(m).(*routev3.HeaderMatcher)
 	matcher := &matcherv3.StringMatcher{IgnoreCase: true}
 	switch match := m.GetHeaderMatchSpecifier().(type) {
@@ -149,12 +149,12 @@ func anyCase(m *routev3.HeaderMatcher) *routev3.HeaderMatcher {
 	return m
 }
 
-func (w *world) urlPath(m *matcherv3.PathMatcher) bool {
-	path, ok := w.pathOnly()
-	return ok && text(m.GetPath(), path)
+func (w *evaluator) matchURLPath(m *matcherv3.PathMatcher) bool {
+	path, ok := w.pathWithoutQuery()
+	return ok && matchString(m.GetPath(), path)
 }
 
-func (w *world) pathOnly() (string, bool) {
+func (w *evaluator) pathWithoutQuery() (string, bool) {
 	if !w.HTTP || w.Path == "" {
 		return "", false
 	}

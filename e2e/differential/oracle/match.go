@@ -18,7 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 )
 
-func text(m *matcherv3.StringMatcher, v string) bool {
+func matchString(m *matcherv3.StringMatcher, v string) bool {
 	lower := func(s string) string {
 		if m.GetIgnoreCase() {
 			return asciiLower(s)
@@ -35,7 +35,7 @@ func text(m *matcherv3.StringMatcher, v string) bool {
 	case *matcherv3.StringMatcher_Contains:
 		return strings.Contains(lower(v), lower(match.Contains))
 	case *matcherv3.StringMatcher_SafeRegex:
-		return regex(match.SafeRegex, v)
+		return matchRegex(match.SafeRegex, v)
 	}
 	panic("the oracle does not know this string matcher")
 }
@@ -50,31 +50,31 @@ func asciiLower(s string) string {
 	return string(b)
 }
 
-var regexes sync.Map // of string to *regexp.Regexp
+var regexCache sync.Map // of string to *regexp.Regexp
 
 // regex matches from end to end. Envoy's RE2 reads Latin-1: each byte is a character. In Go that is written as characters up to
 // U+00FF; or, since RE2 folds only ASCII there, under (?i) with the bytes above it as characters of private use, which have no case.
-func regex(m *matcherv3.RegexMatcher, v string) bool {
+func matchRegex(m *matcherv3.RegexMatcher, v string) bool {
 	high := rune(0)
 	expr, fold := strings.CutPrefix(m.GetRegex(), "(?i)")
 	if fold {
-		high = privateUse
+		high = privateUseBase
 		expr = "(?i)" + privateEscapes.Replace(expr)
 	}
-	re, ok := regexes.Load(m.GetRegex())
+	re, ok := regexCache.Load(m.GetRegex())
 	if !ok {
-		re, _ = regexes.LoadOrStore(m.GetRegex(), regexp.MustCompile(`\A(?:`+latin1(expr, high)+`)\z`))
+		re, _ = regexCache.LoadOrStore(m.GetRegex(), regexp.MustCompile(`\A(?:`+decodeLatin1(expr, high)+`)\z`))
 	}
-	return re.(*regexp.Regexp).MatchString(latin1(v, high))
+	return re.(*regexp.Regexp).MatchString(decodeLatin1(v, high))
 }
 
-const privateUse = 0xe000
+const privateUseBase = 0xe000
 
 // privateEscapes moves what package gen writes of characters above ASCII in another way than literally.
 var privateEscapes = strings.NewReplacer(`\x{e9}`, `\x{e0e9}`, `\pL`, `[a-zA-Z\x{e0aa}\x{e0b5}\x{e0ba}\x{e0c0}-\x{e0d6}\x{e0d8}-\x{e0f6}\x{e0f8}-\x{e0ff}]`)
 
 // latin1 makes a character of each byte, those above ASCII moved up by high.
-func latin1(s string, high rune) string {
+func decodeLatin1(s string, high rune) string {
 	all := make([]rune, len(s))
 	for i := range len(s) {
 		if all[i] = rune(s[i]); s[i] >= 0x80 {
@@ -85,46 +85,48 @@ func latin1(s string, high rune) string {
 }
 
 // cidr is a range in either of the two packages that have one.
-type cidr interface {
+type cidrRange interface {
 	GetAddressPrefix() string
 	GetPrefixLen() *wrapperspb.UInt32Value
 }
 
-func (w *world) within(addr netip.Addr, m cidr, certain bool) bool {
+func (w *evaluator) matchCIDR(addr netip.Addr, m cidrRange, certain bool) bool {
 	if !addr.IsValid() {
-		return w.unknown(certain)
+		return w.matchUnknownAddr(certain)
 	}
 	prefix := netip.MustParseAddr(m.GetAddressPrefix())
 	bits := min(int(m.GetPrefixLen().GetValue()), prefix.BitLen())
 	rng := netip.PrefixFrom(prefix, bits).Masked()
-	return rng.Contains(addr) || w.with&MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
+	return rng.Contains(addr) || w.exceptions&MappedAddress != 0 && !certain && rng.Contains(addr.Unmap())
 }
 
 // unknown is the result of a test of an address that is not known.
-func (w *world) unknown(certain bool) bool { return w.with&UnknownAddress != 0 && !certain }
+func (w *evaluator) matchUnknownAddr(certain bool) bool {
+	return w.exceptions&UnknownAddress != 0 && !certain
+}
 
-func (w *world) port(from, to int32, certain bool) bool {
+func (w *evaluator) matchPortRange(from, to int32, certain bool) bool {
 	if !w.Destination.IsValid() {
-		return w.unknown(certain)
+		return w.matchUnknownAddr(certain)
 	}
 	port := int32(w.Destination.Port())
 	return from <= port && port < to
 }
 
-func (w *world) authenticated(m *rbacv3.Principal_Authenticated) bool {
+func (w *evaluator) matchAuthenticated(m *rbacv3.Principal_Authenticated) bool {
 	if w.Peer == nil {
 		// No TLS, or TLS without a certificate: then Envoy sees a peer that has no names.
-		return w.Scheme == "https" && w.with&NoCertificate == 0 &&
-			(m.GetPrincipalName() == nil || text(m.GetPrincipalName(), ""))
+		return w.Scheme == "https" && w.exceptions&NoCertificate == 0 &&
+			(m.GetPrincipalName() == nil || matchString(m.GetPrincipalName(), ""))
 	}
 	if m.GetPrincipalName() == nil {
 		return true
 	}
 	names := slices.Concat(w.Peer.URISANs, w.Peer.DNSSANs, []string{w.Peer.Subject})
-	return slices.ContainsFunc(names, func(name string) bool { return text(m.GetPrincipalName(), name) })
+	return slices.ContainsFunc(names, func(name string) bool { return matchString(m.GetPrincipalName(), name) })
 }
 
-func (w *world) filterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
+func (w *evaluator) matchFilterState(m *matcherv3.FilterStateMatcher, certain bool) bool {
 	v, ok := w.FilterState.FilterState(m.GetKey())
 	if m.GetKey() == authz.PeerDirectRemoteIP {
 		v, ok = w.DirectRemoteIP.String(), w.DirectRemoteIP.IsValid()
@@ -133,18 +135,18 @@ func (w *world) filterState(m *matcherv3.FilterStateMatcher, certain bool) bool 
 		return false
 	}
 	if m.GetStringMatch() != nil {
-		return text(m.GetStringMatch(), v)
+		return matchString(m.GetStringMatch(), v)
 	}
 	addr, err := netip.ParseAddr(v)
 	if err != nil { // an object, but not an address
-		return w.unknown(certain)
+		return w.matchUnknownAddr(certain)
 	}
 	invert := m.GetAddressMatch().GetInvertMatch()
-	in := slices.ContainsFunc(m.GetAddressMatch().GetRanges(), func(r *xdscorev3.CidrRange) bool { return w.within(addr, r, certain != invert) })
+	in := slices.ContainsFunc(m.GetAddressMatch().GetRanges(), func(r *xdscorev3.CidrRange) bool { return w.matchCIDR(addr, r, certain != invert) })
 	return in != invert
 }
 
-func (w *world) metadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) bool {
+func (w *evaluator) matchMetadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) bool {
 	if from == authz.RouteMetadata && !w.HTTP {
 		return false // no route: not even inverted
 	}
@@ -156,10 +158,10 @@ func (w *world) metadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource
 			fields = v.GetStructValue().GetFields()
 		}
 	}
-	return valueMatch(m.GetValue(), v) != m.GetInvert()
+	return matchValue(m.GetValue(), v) != m.GetInvert()
 }
 
-func valueMatch(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
+func matchValue(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 	switch match := m.GetMatchPattern().(type) {
 	case *matcherv3.ValueMatcher_NullMatch_:
 		_, ok := v.GetKind().(*structpb.Value_NullValue)
@@ -169,7 +171,7 @@ func valueMatch(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 		return ok && b.BoolValue == match.BoolMatch
 	case *matcherv3.ValueMatcher_StringMatch:
 		s, ok := v.GetKind().(*structpb.Value_StringValue)
-		return ok && text(match.StringMatch, s.StringValue)
+		return ok && matchString(match.StringMatch, s.StringValue)
 	case *matcherv3.ValueMatcher_DoubleMatch:
 		n, ok := v.GetKind().(*structpb.Value_NumberValue)
 		if !ok {
@@ -183,35 +185,35 @@ func valueMatch(m *matcherv3.ValueMatcher, v *structpb.Value) bool {
 		return match.PresentMatch && v.GetKind() != nil
 	case *matcherv3.ValueMatcher_ListMatch:
 		return slices.ContainsFunc(v.GetListValue().GetValues(), func(one *structpb.Value) bool {
-			return valueMatch(match.ListMatch.GetOneOf(), one)
+			return matchValue(match.ListMatch.GetOneOf(), one)
 		})
 	case *matcherv3.ValueMatcher_OrMatch:
 		return slices.ContainsFunc(match.OrMatch.GetValueMatchers(), func(one *matcherv3.ValueMatcher) bool {
-			return valueMatch(one, v)
+			return matchValue(one, v)
 		})
 	}
 	panic("the oracle does not know this value matcher")
 }
 
 // template reads a path template as a regular expression: a way of its own to the meaning that authz.Template has.
-func (w *world) template(m *corev3.TypedExtensionConfig) bool {
+func (w *evaluator) matchTemplate(m *corev3.TypedExtensionConfig) bool {
 	var config uritemplatev3.UriTemplateMatchConfig
 	if err := m.GetTypedConfig().UnmarshalTo(&config); err != nil {
 		panic(err)
 	}
-	path, ok := w.pathOnly()
+	path, ok := w.pathWithoutQuery()
 	return ok && templateRegex(config.GetPathTemplate()).MatchString(path)
 }
 
-var variable = regexp.MustCompile(`\{[a-zA-Z][a-zA-Z0-9_]*(=([^}]*))?\}`)
+var templateVariableRegexp = regexp.MustCompile(`\{[a-zA-Z][a-zA-Z0-9_]*(=([^}]*))?\}`)
 
 // templateRegex is the expression for a template.
 func templateRegex(text string) *regexp.Regexp {
-	if re, ok := regexes.Load("template " + text); ok {
+	if re, ok := regexCache.Load("template " + text); ok {
 		return re.(*regexp.Regexp)
 	}
-	plain := variable.ReplaceAllStringFunc(text, func(v string) string {
-		if form := variable.FindStringSubmatch(v)[2]; form != "" {
+	plain := templateVariableRegexp.ReplaceAllStringFunc(text, func(v string) string {
+		if form := templateVariableRegexp.FindStringSubmatch(v)[2]; form != "" {
 			return form
 		}
 		return "*"
@@ -221,6 +223,6 @@ func templateRegex(text string) *regexp.Regexp {
 	quoted = strings.ReplaceAll(quoted, `\*\*`, `(?:`+char+`|/)*`)
 	quoted = strings.ReplaceAll(quoted, `\*`, char+`+`)
 	re := regexp.MustCompile(`\A` + quoted + `\z`)
-	regexes.Store("template "+text, re)
+	regexCache.Store("template "+text, re)
 	return re
 }

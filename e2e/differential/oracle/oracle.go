@@ -38,11 +38,11 @@ const (
 	ForwardedAddress
 
 	// All of them are what authz does.
-	All = RepeatedHeader | UnknownAddress | NoCertificate | MappedAddress | HostCase | ForwardedAddress
+	AllExceptions = RepeatedHeader | UnknownAddress | NoCertificate | MappedAddress | HostCase | ForwardedAddress
 )
 
 // Exceptions lists them by name.
-var Exceptions = map[Exception]string{
+var ExceptionNames = map[Exception]string{
 	RepeatedHeader:   "a header on several lines",
 	UnknownAddress:   "an address that is not known",
 	NoCertificate:    "a TLS client without a certificate",
@@ -52,35 +52,35 @@ var Exceptions = map[Exception]string{
 }
 
 // Decide says what a chain answers, with the exceptions that are given: 0 is Envoy.
-func Decide(s *pair.Set, r *authz.Request, with Exception) pair.Answer {
-	a := pair.Answer{Allowed: true}
+func Decide(s *pair.Set, r *authz.Request, with Exception) pair.Outcome {
+	a := pair.Outcome{Allowed: true}
 	last := 0
 	for i, f := range s.Filters {
 		last = i
 		out := &a.Filters[i]
-		if f.Shadow != nil {
-			out.ShadowPolicy, out.ShadowResult = engine(f.Shadow, r, with)
+		if f.ShadowRules != nil {
+			out.ShadowPolicy, out.ShadowResult = evaluateRules(f.ShadowRules, r, with)
 		}
 		if f.Rules == nil {
 			continue
 		}
-		policy, result := engine(f.Rules, r, with)
+		policy, result := evaluateRules(f.Rules, r, with)
 		if result == denied {
 			if policy == "" {
 				policy = "none"
 			}
-			a.Allowed, a.Details = false, "rbac_access_denied_matched_policy["+strings.Map(noSpace, policy)+"]"
+			a.Allowed, a.Details = false, "rbac_access_denied_matched_policy["+strings.Map(replaceSpace, policy)+"]"
 			break
 		}
 		out.Policy, out.Result = policy, result
 	}
-	a.Visible(last, s.Network)
+	a.ClearUnobservable(last, s.Network)
 	return a
 }
 
 const allowed, denied = "allowed", "denied"
 
-func noSpace(c rune) rune {
+func replaceSpace(c rune) rune {
 	if c < 0x80 && strings.ContainsRune(" \t\n\v\f\r", c) {
 		return '_'
 	}
@@ -88,13 +88,13 @@ func noSpace(c rune) rune {
 }
 
 // engine tries the policies in the order of their names.
-func engine(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy, result string) {
+func evaluateRules(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy, result string) {
 	certain := rules.GetAction() == rbacv3.RBAC_ALLOW
-	w := world{r, with, !certain}
+	w := evaluator{r, with, !certain}
 	for _, name := range slices.Sorted(maps.Keys(rules.GetPolicies())) {
 		p := rules.GetPolicies()[name]
-		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool { return w.permission(m, certain) }) &&
-			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool { return w.principal(m, certain) }) {
+		if slices.ContainsFunc(p.GetPermissions(), func(m *rbacv3.Permission) bool { return w.matchPermission(m, certain) }) &&
+			slices.ContainsFunc(p.GetPrincipals(), func(m *rbacv3.Principal) bool { return w.matchPrincipal(m, certain) }) {
 			if rules.GetAction() == rbacv3.RBAC_DENY {
 				return name, denied
 			}
@@ -109,88 +109,88 @@ func engine(rules *rbacv3.RBAC, r *authz.Request, with Exception) (policy, resul
 
 // world is a request and how to read it. The argument "certain" of its methods says which reading an exception takes: whether
 // a test has to hold certainly, or only possibly. Without an exception both are the same.
-type world struct {
+type evaluator struct {
 	*authz.Request
-	with   Exception
-	denies bool // or logs: the action is not ALLOW
+	exceptions     Exception
+	notAllowAction bool // or logs: the action is not ALLOW
 }
 
-func (w *world) permission(m *rbacv3.Permission, certain bool) bool {
+func (w *evaluator) matchPermission(m *rbacv3.Permission, certain bool) bool {
 	switch m := m.GetRule().(type) {
 	case *rbacv3.Permission_AndRules:
 		for _, one := range m.AndRules.GetRules() {
-			if !w.permission(one, certain) {
+			if !w.matchPermission(one, certain) {
 				return false
 			}
 		}
 		return true
 	case *rbacv3.Permission_OrRules:
-		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool { return w.permission(one, certain) })
+		return slices.ContainsFunc(m.OrRules.GetRules(), func(one *rbacv3.Permission) bool { return w.matchPermission(one, certain) })
 	case *rbacv3.Permission_NotRule:
-		return !w.permission(m.NotRule, !certain)
+		return !w.matchPermission(m.NotRule, !certain)
 	case *rbacv3.Permission_Any:
 		return true
 	case *rbacv3.Permission_Header:
-		return w.header(m.Header, certain)
+		return w.matchHeader(m.Header, certain)
 	case *rbacv3.Permission_UrlPath:
-		return w.urlPath(m.UrlPath)
+		return w.matchURLPath(m.UrlPath)
 	case *rbacv3.Permission_UriTemplate:
-		return w.template(m.UriTemplate)
+		return w.matchTemplate(m.UriTemplate)
 	case *rbacv3.Permission_DestinationIp:
-		return w.within(w.Destination.Addr(), m.DestinationIp, certain)
+		return w.matchCIDR(w.Destination.Addr(), m.DestinationIp, certain)
 	case *rbacv3.Permission_DestinationPort:
-		return w.port(int32(m.DestinationPort), int32(m.DestinationPort)+1, certain)
+		return w.matchPortRange(int32(m.DestinationPort), int32(m.DestinationPort)+1, certain)
 	case *rbacv3.Permission_DestinationPortRange:
-		return w.port(m.DestinationPortRange.GetStart(), m.DestinationPortRange.GetEnd(), certain)
+		return w.matchPortRange(m.DestinationPortRange.GetStart(), m.DestinationPortRange.GetEnd(), certain)
 	case *rbacv3.Permission_RequestedServerName:
-		return text(m.RequestedServerName, w.ServerName)
+		return matchString(m.RequestedServerName, w.ServerName)
 	case *rbacv3.Permission_Metadata:
-		return w.metadata(m.Metadata, authz.DynamicMetadata)
+		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
 	case *rbacv3.Permission_SourcedMetadata:
-		return w.metadata(m.SourcedMetadata.GetMetadataMatcher(), source(m.SourcedMetadata))
+		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
 	}
 	panic(fmt.Sprintf("the oracle does not know %T", m.GetRule()))
 }
 
-func (w *world) principal(m *rbacv3.Principal, certain bool) bool {
+func (w *evaluator) matchPrincipal(m *rbacv3.Principal, certain bool) bool {
 	switch m := m.GetIdentifier().(type) {
 	case *rbacv3.Principal_AndIds:
 		for _, one := range m.AndIds.GetIds() {
-			if !w.principal(one, certain) {
+			if !w.matchPrincipal(one, certain) {
 				return false
 			}
 		}
 		return true
 	case *rbacv3.Principal_OrIds:
-		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool { return w.principal(one, certain) })
+		return slices.ContainsFunc(m.OrIds.GetIds(), func(one *rbacv3.Principal) bool { return w.matchPrincipal(one, certain) })
 	case *rbacv3.Principal_NotId:
-		return !w.principal(m.NotId, !certain)
+		return !w.matchPrincipal(m.NotId, !certain)
 	case *rbacv3.Principal_Any:
 		return true
 	case *rbacv3.Principal_Header:
-		return w.header(m.Header, certain)
+		return w.matchHeader(m.Header, certain)
 	case *rbacv3.Principal_UrlPath:
-		return w.urlPath(m.UrlPath)
+		return w.matchURLPath(m.UrlPath)
 	case *rbacv3.Principal_SourceIp:
-		return w.within(w.SourceIP, m.SourceIp, certain)
+		return w.matchCIDR(w.SourceIP, m.SourceIp, certain)
 	case *rbacv3.Principal_DirectRemoteIp:
-		return w.within(w.DirectRemoteIP, m.DirectRemoteIp, certain)
+		return w.matchCIDR(w.DirectRemoteIP, m.DirectRemoteIp, certain)
 	case *rbacv3.Principal_RemoteIp:
-		also := w.denies && !certain && w.with&ForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
-		return w.within(w.RemoteIP, m.RemoteIp, certain) || also && w.within(w.AlsoRemoteIP, m.RemoteIp, certain)
+		also := w.notAllowAction && !certain && w.exceptions&ForwardedAddress != 0 && w.AlsoRemoteIP.IsValid()
+		return w.matchCIDR(w.RemoteIP, m.RemoteIp, certain) || also && w.matchCIDR(w.AlsoRemoteIP, m.RemoteIp, certain)
 	case *rbacv3.Principal_Authenticated_:
-		return w.authenticated(m.Authenticated)
+		return w.matchAuthenticated(m.Authenticated)
 	case *rbacv3.Principal_FilterState:
-		return w.filterState(m.FilterState, certain)
+		return w.matchFilterState(m.FilterState, certain)
 	case *rbacv3.Principal_Metadata:
-		return w.metadata(m.Metadata, authz.DynamicMetadata)
+		return w.matchMetadata(m.Metadata, authz.DynamicMetadata)
 	case *rbacv3.Principal_SourcedMetadata:
-		return w.metadata(m.SourcedMetadata.GetMetadataMatcher(), source(m.SourcedMetadata))
+		return w.matchMetadata(m.SourcedMetadata.GetMetadataMatcher(), metadataSource(m.SourcedMetadata))
 	}
 	panic(fmt.Sprintf("the oracle does not know %T", m.GetIdentifier()))
 }
 
-func source(m *rbacv3.SourcedMetadata) authz.MetadataSource {
+func metadataSource(m *rbacv3.SourcedMetadata) authz.MetadataSource {
 	if m.GetMetadataSource() == rbacv3.MetadataSource_ROUTE {
 		return authz.RouteMetadata
 	}

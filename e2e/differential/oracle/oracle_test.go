@@ -11,15 +11,15 @@ import (
 )
 
 // With its exceptions the oracle is authz, which can be seen without an Envoy; and each exception changes something.
-func TestOracleWithExceptionsIsAuthz(t *testing.T) {
+func TestOracleWithExceptionsMatchesAuthz(t *testing.T) {
 	changed := map[oracle.Exception]int{}
 	for i := range uint64(3000) {
 		w := gen.New(11, i)
 		network := i%7 == 0
-		s := w.Raw(network)
+		s := w.RawSet(network)
 		if i%2 == 0 {
 			var err error
-			if s, err = w.Istio(network); err != nil {
+			if s, err = w.IstioSet(network); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -42,31 +42,31 @@ func TestOracleWithExceptionsIsAuthz(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			all := oracle.Decide(s, view, oracle.All)
+			all := oracle.Decide(s, view, oracle.AllExceptions)
 			if ours != all {
-				t.Fatalf("stream %d: authz %+v, oracle %+v\n%s\n%v", i, ours, all, describe(view, c), s.Filters)
+				t.Fatalf("stream %d: authz %+v, oracle %+v\n%s\n%v", i, ours, all, describeRequest(view, c), s.Filters)
 			}
-			for e := range oracle.Exceptions {
-				if oracle.Decide(s, view, oracle.All&^e) != all {
+			for e := range oracle.ExceptionNames {
+				if oracle.Decide(s, view, oracle.AllExceptions&^e) != all {
 					changed[e]++
 				}
 			}
 		}
 	}
-	for e, name := range oracle.Exceptions {
+	for e, name := range oracle.ExceptionNames {
 		if changed[e] == 0 {
 			t.Errorf("no pair shows the exception: %s", name)
 		}
 	}
 }
 
-func describe(v *authz.Request, c *pair.Conn) string {
+func describeRequest(v *authz.Request, c *pair.Conn) string {
 	return fmt.Sprintf("%s %s %q on %v", v.Method, v.Path, v.Authority, c)
 }
 
 // The table of headers is authz's: a copy that was made by asking Envoy, so that neither is taken from the other by mistake.
-func TestOneLineIsTheSameTable(t *testing.T) {
-	for _, name := range oracle.OneLine {
+func TestInlineHeadersMatchAuthz(t *testing.T) {
+	for _, name := range oracle.InlineHeaders {
 		if !authz.OneLine(name) {
 			t.Errorf("authz does not know that %s is kept on one line", name)
 		}

@@ -10,27 +10,27 @@ import (
 
 // Listener is the settings of a listener's HTTP connection manager that decide how its filters see a request.
 type Listener struct {
-	Name string
-	Mode pathnorm.Options // Istio's pathNormalization
+	Name              string
+	PathNormalization pathnorm.Options // Istio's pathNormalization
 	// TrustedHops is xff_num_trusted_hops.
 	TrustedHops int
 	// UseRemoteAddress is use_remote_address: the peer is the client, but for trusted hops.
 	UseRemoteAddress bool
 	TLS              bool
 	// Pipe is a Unix socket: then no address of the connection is known.
-	Pipe bool
+	UnixSocket bool
 }
 
 // Listeners are the HTTP listeners of the reference. Istio's waypoints have BASE and trust nobody (use_remote_address is
 // false there, which in Envoy means that x-forwarded-for is believed).
 var Listeners = []Listener{
-	{Name: "none", Mode: pathnorm.None},
-	{Name: "base", Mode: pathnorm.Base},
-	{Name: "merge", Mode: pathnorm.MergeSlashes, UseRemoteAddress: true},
-	{Name: "decode", Mode: pathnorm.DecodeAndMergeSlashes, UseRemoteAddress: true, TrustedHops: 1},
-	{Name: "hops", Mode: pathnorm.Base, TrustedHops: 1},
-	{Name: "tls", Mode: pathnorm.Base, TLS: true},
-	{Name: "pipe", Mode: pathnorm.Base, UseRemoteAddress: true, Pipe: true},
+	{Name: "none", PathNormalization: pathnorm.None},
+	{Name: "base", PathNormalization: pathnorm.Base},
+	{Name: "merge", PathNormalization: pathnorm.MergeSlashes, UseRemoteAddress: true},
+	{Name: "decode", PathNormalization: pathnorm.DecodeAndMergeSlashes, UseRemoteAddress: true, TrustedHops: 1},
+	{Name: "hops", PathNormalization: pathnorm.Base, TrustedHops: 1},
+	{Name: "tls", PathNormalization: pathnorm.Base, TLS: true},
+	{Name: "pipe", PathNormalization: pathnorm.Base, UseRemoteAddress: true, UnixSocket: true},
 }
 
 // Conn is a connection to one of the Listeners, or to the TCP listener.
@@ -47,7 +47,7 @@ type Conn struct {
 }
 
 // Proxied reports whether the connection begins with a PROXY header.
-func (c *Conn) Proxied() bool { return c.ProxySource.IsValid() }
+func (c *Conn) HasProxyHeader() bool { return c.ProxySource.IsValid() }
 
 func (c *Conn) String() string {
 	name := "tcp"
@@ -55,7 +55,7 @@ func (c *Conn) String() string {
 		name = c.Listener.Name
 	}
 	s := fmt.Sprintf("listener %s from %v to %v", name, c.Source, c.Destination)
-	if c.Proxied() {
+	if c.HasProxyHeader() {
 		s += fmt.Sprintf(", PROXY from %v to %v", c.ProxySource, c.ProxyDestination)
 	}
 	if c.ServerName != "" || c.Client != nil {
@@ -65,8 +65,8 @@ func (c *Conn) String() string {
 }
 
 // peer is the address that the connection's remote end has for Envoy.
-func (c *Conn) peer() netip.Addr {
-	if c.Proxied() {
+func (c *Conn) peerAddr() netip.Addr {
+	if c.HasProxyHeader() {
 		return c.ProxySource.Addr()
 	}
 	return c.Source
@@ -74,7 +74,7 @@ func (c *Conn) peer() netip.Addr {
 
 // destination is the local address that Envoy sees. listenPort is the listener's.
 func (c *Conn) destination(listenPort uint16) netip.AddrPort {
-	if c.Proxied() {
+	if c.HasProxyHeader() {
 		return c.ProxyDestination
 	}
 	return netip.AddrPortFrom(c.Destination, listenPort)

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
 )
 
-func listener(t *testing.T, name string) *pair.Listener {
+func listenerByName(t *testing.T, name string) *pair.Listener {
 	t.Helper()
 	i := slices.IndexFunc(pair.Listeners, func(l pair.Listener) bool { return l.Name == name })
 	if i < 0 {
@@ -36,9 +36,9 @@ func TestRemoteAddress(t *testing.T) {
 	} {
 		r := &pair.Request{HTTP: true, Method: "GET", Target: "/"}
 		if c.forwarded != "" {
-			r.Lines = []pair.Line{{Name: "X-Forwarded-For", Value: c.forwarded}}
+			r.HeaderLines = []pair.HeaderLine{{Name: "X-Forwarded-For", Value: c.forwarded}}
 		}
-		view, ok := r.View(&pair.Conn{Listener: listener(t, c.listener), Source: peer, Destination: peer}, 80)
+		view, ok := r.View(&pair.Conn{Listener: listenerByName(t, c.listener), Source: peer, Destination: peer}, 80)
 		if got := view.RemoteIP.String(); !ok || got != c.want {
 			t.Errorf("%s %q: %s, want %s", c.listener, c.forwarded, got, c.want)
 		}
@@ -48,8 +48,8 @@ func TestRemoteAddress(t *testing.T) {
 func TestView(t *testing.T) {
 	loopback := netip.MustParseAddr("127.0.0.1")
 	proxied := netip.MustParseAddrPort("[2001:db8::1]:443")
-	c := &pair.Conn{Listener: listener(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied, ProxyDestination: proxied}
-	r := &pair.Request{HTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x", Lines: []pair.Line{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}}}
+	c := &pair.Conn{Listener: listenerByName(t, "decode"), Source: loopback, Destination: loopback, ProxySource: proxied, ProxyDestination: proxied}
+	r := &pair.Request{HTTP: true, Method: "GET", Target: "/a%2f../b?c#d", Host: "H", Principal: "spiffe://x", HeaderLines: []pair.HeaderLine{{"X-A", "1"}, {"x-b", ""}, {"x-a", "2"}}}
 	view, ok := r.View(c, 80)
 	if !ok || view.Path != "/b?c" || view.Authority != "H" || view.SourceIP != proxied.Addr() || view.DirectRemoteIP != loopback || view.Destination != proxied {
 		t.Errorf("%+v", view)
@@ -71,8 +71,8 @@ func TestView(t *testing.T) {
 	}
 }
 
-func TestWire(t *testing.T) {
-	r := &pair.Request{HTTP: true, Method: "get", Target: "*", Host: "h", Lines: []pair.Line{{"X-A", "\xff"}}}
+func TestAppendWire(t *testing.T) {
+	r := &pair.Request{HTTP: true, Method: "get", Target: "*", Host: "h", HeaderLines: []pair.HeaderLine{{"X-A", "\xff"}}}
 	const want = "get * HTTP/1.1\r\nhost: h\r\nx-set: 3\r\nX-A: \xff\r\n\r\n"
 	if got := string(r.AppendWire(nil, "3")); got != want {
 		t.Errorf("%q, want %q", got, want)

@@ -40,20 +40,20 @@ func RouteMetadata() map[string]*structpb.Struct {
 }
 
 // Line is a header line.
-type Line struct{ Name, Value string }
+type HeaderLine struct{ Name, Value string }
 
 // Request is an HTTP/1.1 request without a body, or with HTTP false a TCP session.
 type Request struct {
 	HTTP           bool
 	Method, Target string
 	Host           string
-	Lines          []Line
+	HeaderLines    []HeaderLine
 	// Principal is the peer's identity in filter state; "" is none.
 	Principal string
 	// Address is an address in filter state, under AddressKey; "" is none.
-	Address string
+	FilterStateAddress string
 	// Claims is the JWT payload, Other a value in the metadata of another filter; nil is none.
-	Claims, Other *structpb.Value
+	Claims, OtherMetadata *structpb.Value
 }
 
 // AppendWire appends the request's bytes, for the set of a name.
@@ -68,23 +68,23 @@ func (r *Request) AppendWire(b []byte, set string) []byte {
 	if r.Principal != "" {
 		line(PrincipalHeader, r.Principal)
 	}
-	if r.Address != "" {
-		line(AddressHeader, r.Address)
+	if r.FilterStateAddress != "" {
+		line(AddressHeader, r.FilterStateAddress)
 	}
 	if r.Claims != nil {
-		line(ClaimsHeader, encode(r.Claims))
+		line(ClaimsHeader, encodeMetadataValue(r.Claims))
 	}
-	if r.Other != nil {
-		line(OtherHeader, encode(r.Other))
+	if r.OtherMetadata != nil {
+		line(OtherHeader, encodeMetadataValue(r.OtherMetadata))
 	}
-	for _, l := range r.Lines {
+	for _, l := range r.HeaderLines {
 		line(l.Name, l.Value)
 	}
 	return append(b, "\r\n"...)
 }
 
 // encode writes a value as the filter header_to_metadata reads it.
-func encode(v *structpb.Value) string {
+func encodeMetadataValue(v *structpb.Value) string {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v)
 	if err != nil {
 		panic(err) // a value without a kind, which the generators do not make
@@ -96,30 +96,30 @@ func encode(v *structpb.Value) string {
 // which is answered 400 before any filter runs. listenPort is the port of the connection's listener.
 func (r *Request) View(c *Conn, listenPort uint16) (view *authz.Request, ok bool) {
 	v := &authz.Request{
-		SourceIP: c.peer(), DirectRemoteIP: c.Source, RemoteIP: c.peer(), Destination: c.destination(listenPort),
-		FilterState: (*state)(r), ServerName: strings.ToLower(c.ServerName),
+		SourceIP: c.peerAddr(), DirectRemoteIP: c.Source, RemoteIP: c.peerAddr(), Destination: c.destination(listenPort),
+		FilterState: (*requestFilterState)(r), ServerName: strings.ToLower(c.ServerName),
 	}
 	if !r.HTTP {
 		return v, true
 	}
-	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Target), c.Listener.Mode)
+	path, _, ok := pathnorm.Normalize(pathnorm.StripFragment(r.Target), c.Listener.PathNormalization)
 	v.HTTP, v.Method, v.Scheme, v.Authority, v.Path, v.PathNormalized = true, r.Method, "http", r.Host, path, true
-	v.Headers, v.Metadata = (*headers)(r), (*metadata)(r)
-	if c.Listener.Pipe {
+	v.Headers, v.Metadata = (*requestHeaders)(r), (*requestMetadata)(r)
+	if c.Listener.UnixSocket {
 		v.Destination = netip.AddrPort{} // not even the port
 	}
 	if c.Listener.TLS {
 		v.Scheme, v.Peer = "https", c.Client
 	}
-	if v.RemoteIP = remoteIP(c, r.values("x-forwarded-for")); v.RemoteIP != c.peer() {
-		v.AlsoRemoteIP = c.peer()
+	if v.RemoteIP = remoteIP(c, r.headerValues("x-forwarded-for")); v.RemoteIP != c.peerAddr() {
+		v.AlsoRemoteIP = c.peerAddr()
 	}
 	return v, ok
 }
 
-func (r *Request) values(name string) []string {
+func (r *Request) headerValues(name string) []string {
 	var all []string
-	for _, l := range r.Lines {
+	for _, l := range r.HeaderLines {
 		if strings.EqualFold(l.Name, name) {
 			all = append(all, l.Value)
 		}
@@ -133,68 +133,68 @@ func remoteIP(c *Conn, forwardedFor []string) netip.Addr {
 	hops := c.Listener.TrustedHops
 	if c.Listener.UseRemoteAddress {
 		if hops == 0 {
-			return c.peer()
+			return c.peerAddr()
 		}
 		hops-- // the peer is the last of the trusted
 	}
 	if hops >= len(list) {
-		return c.peer()
+		return c.peerAddr()
 	}
 	addr, err := netip.ParseAddr(strings.TrimSpace(list[len(list)-1-hops]))
 	if err != nil || addr.Zone() != "" {
-		return c.peer()
+		return c.peerAddr()
 	}
 	return addr
 }
 
 // headers gives header lines as they were received.
-type headers Request
+type requestHeaders Request
 
-func (h *headers) Header(name string, i int) (string, bool) {
+func (h *requestHeaders) Header(name string, i int) (string, bool) {
 	own := func(v string) (string, bool) { return v, i == 0 && v != "" }
 	switch name {
 	case PrincipalHeader:
 		return own(h.Principal)
 	case AddressHeader:
-		return own(h.Address)
+		return own(h.FilterStateAddress)
 	}
-	for k := range h.Lines {
-		if !strings.EqualFold(h.Lines[k].Name, name) {
+	for k := range h.HeaderLines {
+		if !strings.EqualFold(h.HeaderLines[k].Name, name) {
 			continue
 		}
 		if i == 0 {
-			return h.Lines[k].Value, true
+			return h.HeaderLines[k].Value, true
 		}
 		i--
 	}
 	return "", false
 }
 
-type state Request
+type requestFilterState Request
 
-func (s *state) FilterState(key string) (string, bool) {
+func (s *requestFilterState) FilterState(key string) (string, bool) {
 	switch key {
 	case authz.PeerPrincipal:
 		return s.Principal, s.Principal != ""
 	case AddressKey:
-		return s.Address, s.Address != ""
+		return s.FilterStateAddress, s.FilterStateAddress != ""
 	}
 	return "", false
 }
 
-type metadata Request
+type requestMetadata Request
 
 var routeMetadata = RouteMetadata()
 
-func (m *metadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
+func (m *requestMetadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
 	if source == authz.RouteMetadata {
 		return routeMetadata[filter]
 	}
 	switch {
 	case filter == JWTNamespace && m.Claims != nil:
 		return &structpb.Struct{Fields: map[string]*structpb.Value{JWTPayload: m.Claims}}
-	case filter == OtherNamespace && m.Other != nil:
-		return &structpb.Struct{Fields: map[string]*structpb.Value{OtherKey: m.Other}}
+	case filter == OtherNamespace && m.OtherMetadata != nil:
+		return &structpb.Struct{Fields: map[string]*structpb.Value{OtherKey: m.OtherMetadata}}
 	}
 	return nil
 }

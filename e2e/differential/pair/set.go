@@ -26,41 +26,41 @@ type Set struct {
 
 // Filter is one RBAC filter. Nil rules enforce, or report, nothing.
 type Filter struct {
-	Rules, Shadow *rbacv3.RBAC
+	Rules, ShadowRules *rbacv3.RBAC
 }
 
 // Prefix stands before the metadata keys of the i-th filter, so that the results of several filters, which share one
 // namespace, do not replace each other.
-func Prefix(i int) string { return fmt.Sprintf("f%d_", i) }
+func StatPrefix(i int) string { return fmt.Sprintf("f%d_", i) }
 
 // HTTP is the configuration of the i-th filter.
-func (s *Set) HTTP(i int) *httpv3.RBAC {
+func (s *Set) HTTPFilterConfig(i int) *httpv3.RBAC {
 	f := s.Filters[i]
-	return &httpv3.RBAC{Rules: f.Rules, ShadowRules: f.Shadow, RulesStatPrefix: Prefix(i), ShadowRulesStatPrefix: Prefix(i)}
+	return &httpv3.RBAC{Rules: f.Rules, ShadowRules: f.ShadowRules, RulesStatPrefix: StatPrefix(i), ShadowRulesStatPrefix: StatPrefix(i)}
 }
 
 // TCP is the configuration of the i-th filter of a network set.
-func (s *Set) TCP(i int) *networkv3.RBAC {
+func (s *Set) NetworkFilterConfig(i int) *networkv3.RBAC {
 	f := s.Filters[i]
-	return &networkv3.RBAC{Rules: f.Rules, ShadowRules: f.Shadow, StatPrefix: "tcp.", ShadowRulesStatPrefix: Prefix(i)}
+	return &networkv3.RBAC{Rules: f.Rules, ShadowRules: f.ShadowRules, StatPrefix: "tcp.", ShadowRulesStatPrefix: StatPrefix(i)}
 }
 
 // Compiled is a set as authz decides with it.
-type Compiled struct {
+type CompiledSet struct {
 	chain   authz.Chain
 	network bool
 }
 
 // Compile makes authz's program of a set, through the front end that the proxy uses.
-func (s *Set) Compile() (*Compiled, error) {
-	c := &Compiled{network: s.Network}
+func (s *Set) Compile() (*CompiledSet, error) {
+	c := &CompiledSet{network: s.Network}
 	for i := range s.Filters {
 		var f *rbac.Filter
 		var err error
 		if s.Network {
-			f, err = rbac.FromNetwork(s.TCP(i))
+			f, err = rbac.FromNetwork(s.NetworkFilterConfig(i))
 		} else {
-			f, err = rbac.FromHTTP(s.HTTP(i))
+			f, err = rbac.FromHTTP(s.HTTPFilterConfig(i))
 		}
 		if err != nil {
 			return nil, fmt.Errorf("filter %d: %w", i, err)
@@ -71,15 +71,15 @@ func (s *Set) Compile() (*Compiled, error) {
 }
 
 // Answer is what a chain says of a request, in the terms of Envoy's dynamic metadata and response code details.
-type Answer struct {
+type Outcome struct {
 	Allowed bool
 	Details string // of the denial
-	Filters [MaxFilters]FilterAnswer
+	Filters [MaxFilters]FilterOutcome
 }
 
 // FilterAnswer is the results of one filter. A result is "allowed" or "denied", and "" where there are no rules or the request
 // did not come so far. A policy is "" where none matched. What Envoy does not tell is "" too, see Visible.
-type FilterAnswer struct {
+type FilterOutcome struct {
 	Policy, Result             string
 	ShadowPolicy, ShadowResult string
 }
@@ -87,20 +87,20 @@ type FilterAnswer struct {
 // Visible takes away what Envoy does not tell, of a chain that came as far as the last filter. The network filter writes no
 // result of its rules. The HTTP filter that denies writes its results after it has answered, which is too late for the answer
 // to have them; Details tells of the denial.
-func (a *Answer) Visible(last int, network bool) {
+func (a *Outcome) ClearUnobservable(last int, network bool) {
 	if network {
 		for i := range a.Filters {
 			a.Filters[i].Policy, a.Filters[i].Result = "", ""
 		}
 	} else if !a.Allowed {
-		a.Filters[last] = FilterAnswer{}
+		a.Filters[last] = FilterOutcome{}
 	}
 }
 
 // Decide gives authz's answer. It is an error if the chain's verdict is not that of its stages, or an explanation not that of
 // the decision.
-func (c *Compiled) Decide(r *authz.Request, explain bool) (Answer, error) {
-	a := Answer{Allowed: true}
+func (c *CompiledSet) Decide(r *authz.Request, explain bool) (Outcome, error) {
+	a := Outcome{Allowed: true}
 	last := 0
 	for i, stage := range c.chain {
 		last = i
@@ -119,7 +119,7 @@ func (c *Compiled) Decide(r *authz.Request, explain bool) (Answer, error) {
 		}
 		f.Policy, f.Result = d.Policy, rbac.Result(d)
 	}
-	a.Visible(last, c.network)
+	a.ClearUnobservable(last, c.network)
 	v := c.chain.Decide(r)
 	if v.Allowed != a.Allowed || v.Details != a.Details {
 		return a, fmt.Errorf("the chain says %+v, its stages %+v", v.Decision, a)
@@ -133,4 +133,4 @@ func (c *Compiled) Decide(r *authz.Request, explain bool) (Answer, error) {
 }
 
 // Explain says why authz decides as it does.
-func (c *Compiled) Explain(r *authz.Request) authz.ChainExplanation { return c.chain.Explain(r) }
+func (c *CompiledSet) Explain(r *authz.Request) authz.ChainExplanation { return c.chain.Explain(r) }

@@ -14,20 +14,22 @@ import (
 )
 
 const (
-	rootCertificate   = "root.pem"
-	serverCertificate = "server.pem"
-	serverKey         = "server.key"
+	rootCertFile   = "root.pem"
+	serverCertFile = "server.pem"
+	serverKeyFile  = "server.key"
 )
 
 // authority issues the certificates of the TLS listener and of its clients.
-type authority struct {
+type certAuthority struct {
 	root *testpki.Certificate
 }
 
-func newAuthority() *authority { return &authority{root: testpki.NewCA("differential root")} }
+func newCertAuthority() *certAuthority {
+	return &certAuthority{root: testpki.NewCA("differential root")}
+}
 
 // client issues a certificate that Envoy will read as the peer. Of the subject it knows the forms "CN=…" and "CN=…,O=…".
-func (a *authority) client(p *authz.Peer) (tls.Certificate, error) {
+func (a *certAuthority) issueClientCert(p *authz.Peer) (tls.Certificate, error) {
 	var t x509.Certificate
 	t.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	t.DNSNames = p.DNSSANs
@@ -50,9 +52,9 @@ func (a *authority) client(p *authz.Peer) (tls.Certificate, error) {
 }
 
 // write leaves the files that Envoy reads.
-func (a *authority) write(dir string) error {
+func (a *certAuthority) writeServerFiles(dir string) error {
 	server := a.root.Issue(x509.Certificate{DNSNames: []string{"reference"}, Subject: pkix.Name{CommonName: "reference"}})
-	for name, data := range map[string][]byte{rootCertificate: a.root.PEM(), serverCertificate: server.PEM(), serverKey: server.KeyPEM()} {
+	for name, data := range map[string][]byte{rootCertFile: a.root.PEM(), serverCertFile: server.PEM(), serverKeyFile: server.KeyPEM()} {
 		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
 			return err
 		}

@@ -17,21 +17,21 @@ import (
 )
 
 // timeout of one answer, and of a connection's start.
-const timeout = 20 * time.Second
+const ioTimeout = 20 * time.Second
 
 // Conn is a connection to Envoy, for one goroutine.
 type Conn struct {
-	envoy *Envoy
-	pair  *pair.Conn
-	net   net.Conn
-	r     *bufio.Reader
+	envoy   *Envoy
+	spec    *pair.Conn
+	netConn net.Conn
+	reader  *bufio.Reader
 }
 
 // Dial opens a connection from the addresses that c names, with its PROXY header or TLS handshake.
 func (e *Envoy) Dial(ctx context.Context, c *pair.Conn) (*Conn, error) {
-	d := net.Dialer{Timeout: timeout}
-	network, address := "unix", pipePath(e.dir, c.Listener)
-	if !c.Listener.Pipe {
+	d := net.Dialer{Timeout: ioTimeout}
+	network, address := "unix", unixSocketPath(e.dir, c.Listener)
+	if !c.Listener.UnixSocket {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(c.Source, 0))
 		network, address = "tcp", netip.AddrPortFrom(c.Destination, e.Port(c.Listener)).String()
 	}
@@ -39,59 +39,59 @@ func (e *Envoy) Dial(ctx context.Context, c *pair.Conn) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn := &Conn{envoy: e, pair: c, net: raw}
-	if err := conn.open(ctx); err != nil {
+	conn := &Conn{envoy: e, spec: c, netConn: raw}
+	if err := conn.handshake(ctx); err != nil {
 		_ = raw.Close()
 		return nil, err
 	}
-	conn.r = bufio.NewReaderSize(conn.net, 64<<10)
+	conn.reader = bufio.NewReaderSize(conn.netConn, 64<<10)
 	return conn, nil
 }
 
-func (c *Conn) open(ctx context.Context) error {
-	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
+func (c *Conn) handshake(ctx context.Context) error {
+	if err := c.netConn.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return err
 	}
-	if c.pair.Proxied() {
-		if _, err := c.net.Write(proxyHeader(c.pair.ProxySource, c.pair.ProxyDestination, nil)); err != nil {
+	if c.spec.HasProxyHeader() {
+		if _, err := c.netConn.Write(proxyHeader(c.spec.ProxySource, c.spec.ProxyDestination, nil)); err != nil {
 			return err
 		}
 	}
-	if !c.pair.Listener.TLS {
+	if !c.spec.Listener.TLS {
 		return nil
 	}
-	config := &tls.Config{ServerName: c.pair.ServerName, InsecureSkipVerify: true} //nolint:gosec // whose server it is does not matter here
-	if c.pair.Client != nil {
-		cert, err := c.envoy.client(c.pair.Client)
+	config := &tls.Config{ServerName: c.spec.ServerName, InsecureSkipVerify: true} //nolint:gosec // whose server it is does not matter here
+	if c.spec.Client != nil {
+		cert, err := c.envoy.clientCert(c.spec.Client)
 		if err != nil {
 			return err
 		}
 		config.Certificates = []tls.Certificate{cert}
 	}
-	t := tls.Client(c.net, config)
-	c.net = t
+	t := tls.Client(c.netConn, config)
+	c.netConn = t
 	return t.HandshakeContext(ctx)
 }
 
 // Close ends the connection.
-func (c *Conn) Close() { _ = c.net.Close() } // all that was wanted has been read
+func (c *Conn) Close() { _ = c.netConn.Close() } // all that was wanted has been read
 
 func (c *Conn) send(b []byte) error {
-	if err := c.net.SetDeadline(time.Now().Add(timeout)); err != nil {
+	if err := c.netConn.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return err
 	}
-	_, err := c.net.Write(b)
+	_, err := c.netConn.Write(b)
 	return err
 }
 
 // tlv is a field of a PROXY header.
-type tlv struct {
+type proxyTLV struct {
 	kind  byte
 	value string
 }
 
 // proxyHeader is version 2 of the PROXY protocol.
-func proxyHeader(source, destination netip.AddrPort, fields []tlv) []byte {
+func proxyHeader(source, destination netip.AddrPort, fields []proxyTLV) []byte {
 	var body []byte
 	family := byte(0x11) // TCP over IPv4
 	if source.Addr().Is6() {
@@ -108,15 +108,15 @@ func proxyHeader(source, destination netip.AddrPort, fields []tlv) []byte {
 }
 
 // Question is a request for one of the loaded sets.
-type Question struct {
-	Set     int // index in what was loaded
-	Request *pair.Request
+type Query struct {
+	SetIndex int // index in what was loaded
+	Request  *pair.Request
 }
 
 // Ask sends questions over one connection, and over more connections like it where Envoy ends one, and hands on each reply.
 // A question waits for the answer to the one before: with several on their way Envoy 1.40 may stop after the second, or end
 // the connection.
-func (e *Envoy) Ask(ctx context.Context, c *pair.Conn, questions []Question, each func(Question, *Reply)) error {
+func (e *Envoy) RunQueries(ctx context.Context, c *pair.Conn, queries []Query, onReply func(Query, *Reply)) error {
 	var conn *Conn
 	defer func() {
 		if conn != nil {
@@ -124,20 +124,20 @@ func (e *Envoy) Ask(ctx context.Context, c *pair.Conn, questions []Question, eac
 		}
 	}()
 	var buf []byte
-	for _, q := range questions {
+	for _, q := range queries {
 		if conn == nil {
 			var err error
 			if conn, err = e.Dial(ctx, c); err != nil {
 				return err
 			}
 		}
-		buf = q.Request.AppendWire(buf[:0], strconv.Itoa(q.Set))
-		reply, err := conn.ask(buf, q.Request.Method == http.MethodHead)
+		buf = q.Request.AppendWire(buf[:0], strconv.Itoa(q.SetIndex))
+		reply, err := conn.roundTrip(buf, q.Request.Method == http.MethodHead)
 		if err != nil {
 			return fmt.Errorf("asking envoy %q on %v: %w", buf, c, errors.Join(err, ctx.Err()))
 		}
-		each(q, reply)
-		if reply.closes {
+		onReply(q, reply)
+		if reply.closesConn {
 			conn.Close()
 			conn = nil
 		}
@@ -145,9 +145,9 @@ func (e *Envoy) Ask(ctx context.Context, c *pair.Conn, questions []Question, eac
 	return nil
 }
 
-func (c *Conn) ask(request []byte, head bool) (*Reply, error) {
+func (c *Conn) roundTrip(request []byte, head bool) (*Reply, error) {
 	if err := c.send(request); err != nil {
 		return nil, err
 	}
-	return c.read(head)
+	return c.readReply(head)
 }

@@ -22,10 +22,10 @@ type Envoy struct {
 	dir        string
 	ports      map[string]uint16 // by the listener's name
 	generation int
-	ca         *authority
+	ca         *certAuthority
 
-	mu      sync.Mutex
-	clients map[string]tls.Certificate
+	mu          sync.Mutex
+	clientCerts map[string]tls.Certificate
 }
 
 // Start runs an Envoy that has no sets yet.
@@ -34,20 +34,20 @@ func Start(ctx context.Context) (_ *Envoy, err error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envoy{dir: dir, ports: map[string]uint16{}, clients: map[string]tls.Certificate{}}
+	e := &Envoy{dir: dir, ports: map[string]uint16{}, clientCerts: map[string]tls.Certificate{}}
 	defer func() {
 		if err != nil {
 			e.Stop()
 		}
 	}()
-	e.ca = newAuthority()
-	if err := e.ca.write(dir); err != nil {
+	e.ca = newCertAuthority()
+	if err := e.ca.writeServerFiles(dir); err != nil {
 		return nil, err
 	}
 	if err := e.writeRoutes(nil); err != nil {
 		return nil, err
 	}
-	config, err := bootstrap(e.routes(), dir)
+	config, err := httpBootstrap(e.routesPath(), dir)
 	if err != nil {
 		return nil, err
 	}
@@ -55,17 +55,17 @@ func Start(ctx context.Context) (_ *Envoy, err error) {
 		return nil, err
 	}
 	for i := range pair.Listeners {
-		if pair.Listeners[i].Pipe {
+		if pair.Listeners[i].UnixSocket {
 			continue
 		}
-		if err := e.lookUp(ctx, pair.Listeners[i].Name); err != nil {
+		if err := e.recordListenerPort(ctx, pair.Listeners[i].Name); err != nil {
 			return nil, err
 		}
 	}
 	return e, nil
 }
 
-func (e *Envoy) lookUp(ctx context.Context, listener string) error {
+func (e *Envoy) recordListenerPort(ctx context.Context, listener string) error {
 	text, err := e.process.ListenerAddress(ctx, listener)
 	if err != nil {
 		return err
@@ -86,12 +86,12 @@ func (e *Envoy) Stop() {
 // Port of a listener.
 func (e *Envoy) Port(l *pair.Listener) uint16 { return e.ports[l.Name] }
 
-func (e *Envoy) routes() string { return filepath.Join(e.dir, "routes.pb") }
+func (e *Envoy) routesPath() string { return filepath.Join(e.dir, "routes.pb") }
 
 // writeRoutes puts a new file in the place of the old one, in one step.
 func (e *Envoy) writeRoutes(sets []*pair.Set) error {
 	e.generation++
-	b, err := routeFile(sets, e.generation)
+	b, err := marshalRoutes(sets, e.generation)
 	if err != nil {
 		return err
 	}
@@ -99,13 +99,13 @@ func (e *Envoy) writeRoutes(sets []*pair.Set) error {
 	if err := os.WriteFile(tmp, b, 0o600); err != nil {
 		return err
 	}
-	return os.Rename(tmp, e.routes())
+	return os.Rename(tmp, e.routesPath())
 }
 
 // RefusedError says that Envoy does not take a configuration, and why.
-type RefusedError struct{ Reason string }
+type RejectedError struct{ Reason string }
 
-func (e *RefusedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
+func (e *RejectedError) Error() string { return "envoy refuses the sets:\n" + e.Reason }
 
 // Load gives Envoy other sets, and returns when they are in force. A [RefusedError] has Envoy's reason for not taking them.
 func (e *Envoy) Load(ctx context.Context, sets []*pair.Set) error {
@@ -137,7 +137,7 @@ func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged in
 	}
 	defer c.Close()
 	for {
-		r, err := c.ask(probe.AppendWire(nil, fmt.Sprint(generationName, e.generation)), false)
+		r, err := c.roundTrip(probe.AppendWire(nil, fmt.Sprint(generationRoutePrefix, e.generation)), false)
 		if err != nil {
 			return err
 		}
@@ -146,12 +146,12 @@ func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged in
 		}
 		log := e.process.Log()[logged:]
 		if strings.Contains(log, "update rejected") || strings.Contains(log, "threw exception") {
-			return &RefusedError{tail(log)}
+			return &RejectedError{logTail(log)}
 		}
 		select {
 		case <-time.After(5 * time.Millisecond):
 		case <-ctx.Done():
-			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.generation, ctx.Err(), tail(e.process.Log()))
+			return fmt.Errorf("envoy has not taken generation %d: %w\n%s", e.generation, ctx.Err(), logTail(e.process.Log()))
 		}
 	}
 }
@@ -160,26 +160,26 @@ func (e *Envoy) awaitGeneration(ctx context.Context, l *pair.Listener, logged in
 func (e *Envoy) Log() string {
 	select {
 	case <-e.process.Exited():
-		return "Envoy has ended " + fmt.Sprint(e.process.Stop()) + tail(e.process.Log())
+		return "Envoy has ended " + fmt.Sprint(e.process.Stop()) + logTail(e.process.Log())
 	default:
-		return tail(e.process.Log())
+		return logTail(e.process.Log())
 	}
 }
 
-func tail(log string) string { return log[max(0, len(log)-4096):] }
+func logTail(log string) string { return log[max(0, len(log)-4096):] }
 
 // client returns the certificate of a TLS client, made once.
-func (e *Envoy) client(p *authz.Peer) (tls.Certificate, error) {
+func (e *Envoy) clientCert(p *authz.Peer) (tls.Certificate, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	name := strings.Join(p.URISANs, " ") + "|" + strings.Join(p.DNSSANs, " ") + "|" + p.Subject
-	cert, ok := e.clients[name]
+	cert, ok := e.clientCerts[name]
 	if !ok {
 		var err error
-		if cert, err = e.ca.client(p); err != nil {
+		if cert, err = e.ca.issueClientCert(p); err != nil {
 			return cert, err
 		}
-		e.clients[name] = cert
+		e.clientCerts[name] = cert
 	}
 	return cert, nil
 }

@@ -14,14 +14,14 @@ import (
 
 // Reply is Envoy's answer to a request.
 type Reply struct {
-	status  int
-	closes  bool
-	headers map[string]string // of the echo; by name
+	status     int
+	closesConn bool
+	headers    map[string]string // of the echo; by name
 }
 
 // read reads one response, of which the body is not wanted.
-func (c *Conn) read(head bool) (*Reply, error) {
-	line, err := c.r.ReadSlice('\n')
+func (c *Conn) readReply(head bool) (*Reply, error) {
+	line, err := c.reader.ReadSlice('\n')
 	if err != nil {
 		return nil, err
 	}
@@ -29,13 +29,13 @@ func (c *Conn) read(head bool) (*Reply, error) {
 	if len(fields) < 2 {
 		return nil, fmt.Errorf("status line %q", line)
 	}
-	r := &Reply{headers: make(map[string]string, len(echo))}
+	r := &Reply{headers: make(map[string]string, len(echoHeaders))}
 	if r.status, err = strconv.Atoi(string(fields[1])); err != nil {
 		return nil, err
 	}
 	length := 0
 	for {
-		line, err := c.r.ReadSlice('\n')
+		line, err := c.reader.ReadSlice('\n')
 		if err != nil {
 			return nil, err
 		}
@@ -50,19 +50,19 @@ func (c *Conn) read(head bool) (*Reply, error) {
 				return nil, err
 			}
 		case string(name) == "connection":
-			r.closes = string(value) == "close"
+			r.closesConn = string(value) == "close"
 		case len(name) == 1:
 			r.headers[string(name)] = string(value)
 		}
 	}
 	if !head {
-		_, err = c.r.Discard(length)
+		_, err = c.reader.Discard(length)
 	}
 	return r, err
 }
 
 // Malformed is Envoy's reason for refusing to look at a request, "" when its filters saw it.
-func (r *Reply) Malformed() string {
+func (r *Reply) MalformedReason() string {
 	if r.status == 200 || r.status == 403 && strings.HasPrefix(r.headers[detailsHeader], "rbac_") {
 		return ""
 	}
@@ -70,8 +70,8 @@ func (r *Reply) Malformed() string {
 }
 
 // Answer is what the chain's filters said.
-func (r *Reply) Answer() (pair.Answer, error) {
-	a := pair.Answer{Allowed: r.status == 200}
+func (r *Reply) Outcome() (pair.Outcome, error) {
+	a := pair.Outcome{Allowed: r.status == 200}
 	if !a.Allowed {
 		a.Details = r.headers[detailsHeader]
 	}
@@ -83,12 +83,12 @@ func (r *Reply) Answer() (pair.Answer, error) {
 	if err := json.Unmarshal([]byte(text), &fields); err != nil {
 		return a, fmt.Errorf("metadata %q: %w", text, err)
 	}
-	err := fill(&a, fields)
+	err := fillFromMetadata(&a, fields)
 	return a, err
 }
 
 // fill reads the metadata of the RBAC filters.
-func fill(a *pair.Answer, fields map[string]string) error {
+func fillFromMetadata(a *pair.Outcome, fields map[string]string) error {
 	for key, value := range fields {
 		if len(key) < 3 || key[0] != 'f' || key[1]-'0' >= pair.MaxFilters {
 			return fmt.Errorf("metadata has an unexpected key %q", key)
@@ -111,11 +111,11 @@ func fill(a *pair.Answer, fields map[string]string) error {
 }
 
 // Unlike tells what Envoy's filters saw otherwise than the view says; "" is nothing.
-func (r *Reply) Unlike(v *authz.Request) string {
+func (r *Reply) DiffView(v *authz.Request) string {
 	var diffs []string
-	check := func(what, got, want string) {
+	check := func(name, got, want string) {
 		if got != want {
-			diffs = append(diffs, fmt.Sprintf("%s: envoy has %q, we have %q", what, got, want))
+			diffs = append(diffs, fmt.Sprintf("%s: envoy has %q, we have %q", name, got, want))
 		}
 	}
 	check("path", r.headers[pathHeader], ">"+v.Path)
@@ -125,13 +125,13 @@ func (r *Reply) Unlike(v *authz.Request) string {
 	if !v.DirectRemoteIP.IsValid() {
 		return strings.Join(diffs, "; ") // a Unix socket, which Envoy names by its path
 	}
-	parts := strings.Split(r.headers[addressesEcho], "|")
+	parts := strings.Split(r.headers[addressesHeader], "|")
 	if len(parts) != 4 {
-		return fmt.Sprintf("addresses: %q", r.headers[addressesEcho])
+		return fmt.Sprintf("addresses: %q", r.headers[addressesHeader])
 	}
-	address := func(what, got string, want netip.Addr) {
+	address := func(name, got string, want netip.Addr) {
 		if addr, err := netip.ParseAddr(got); err != nil || addr != want {
-			check(what, got, want.String())
+			check(name, got, want.String())
 		}
 	}
 	address("remote address", parts[0], v.RemoteIP)

@@ -18,7 +18,7 @@ import (
 )
 
 // routeFile is a file of routes: one per set, named by its index, and one that tells the generation.
-func routeFile(sets []*pair.Set, generation int) ([]byte, error) {
+func marshalRoutes(sets []*pair.Set, generation int) ([]byte, error) {
 	routes := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 	add := func(name string, r *routev3.Route) error {
 		r.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: ""}}
@@ -32,7 +32,7 @@ func routeFile(sets []*pair.Set, generation int) ([]byte, error) {
 	for i, s := range sets {
 		r := &routev3.Route{Metadata: &corev3.Metadata{FilterMetadata: pair.RouteMetadata()}, TypedPerFilterConfig: map[string]*anypb.Any{}}
 		for k := range s.Filters {
-			a, err := anypb.New(&httpv3.RBACPerRoute{Rbac: s.HTTP(k)})
+			a, err := anypb.New(&httpv3.RBACPerRoute{Rbac: s.HTTPFilterConfig(k)})
 			if err != nil {
 				return nil, err
 			}
@@ -42,7 +42,7 @@ func routeFile(sets []*pair.Set, generation int) ([]byte, error) {
 			return nil, err
 		}
 	}
-	if err := add(fmt.Sprint(generationName, generation), &routev3.Route{}); err != nil {
+	if err := add(fmt.Sprint(generationRoutePrefix, generation), &routev3.Route{}); err != nil {
 		return nil, err
 	}
 	input, err := anypb.New(&envoymatcherv3.HttpRequestHeaderMatchInput{HeaderName: pair.SetHeader})

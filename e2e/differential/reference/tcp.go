@@ -24,28 +24,28 @@ import (
 
 // Session is a TCP connection for one of the sets.
 type Session struct {
-	Set     int
-	Conn    *pair.Conn // with a PROXY header; TCP replaces its source port, by which the filter chain is chosen
-	Request *pair.Request
+	SetIndex int
+	Conn     *pair.Conn // with a PROXY header; TCP replaces its source port, by which the filter chain is chosen
+	Request  *pair.Request
 }
 
 // firstPort is the source port in the PROXY header for set 0. No policy can ask for a source port.
-const firstPort = 1000
+const firstSourcePort = 1000
 
 // Fields of the PROXY header, which its listener filter turns into metadata.
 const (
-	principalField = 0xE0
-	sessionField   = 0xE1
-	fieldNamespace = "differential.proxy"
-	sessionKey     = "session"
+	principalTLVType = 0xE0
+	sessionTLVType   = 0xE1
+	tlvNamespace     = "differential.proxy"
+	sessionKey       = "session"
 )
 
 // atOnce is how many sessions are open together.
-const atOnce = 16
+const maxConcurrentSessions = 16
 
 // TCP runs an Envoy with a filter chain for each set, opens the sessions, and returns what Envoy said of each: whether the echo
 // behind the policies answered and, from the access log, which policy decided and what shadow rules found.
-func TCP(ctx context.Context, sets []*pair.Set, sessions []Session) (answers []pair.Answer, err error) {
+func RunTCPSessions(ctx context.Context, sets []*pair.Set, sessions []Session) (outcomes []pair.Outcome, err error) {
 	dir, err := os.MkdirTemp("", "differential-tcp-")
 	if err != nil {
 		return nil, err
@@ -65,13 +65,13 @@ func TCP(ctx context.Context, sets []*pair.Set, sessions []Session) (answers []p
 		return nil, errors.Join(err, process.Stop())
 	}
 	listener := netip.MustParseAddrPort(text)
-	answers = make([]pair.Answer, len(sessions))
+	outcomes = make([]pair.Outcome, len(sessions))
 	group, _ := errgroup.WithContext(ctx)
-	group.SetLimit(atOnce)
+	group.SetLimit(maxConcurrentSessions)
 	for i, s := range sessions {
 		group.Go(func() error {
-			echoed, err := s.open(listener.Port(), i)
-			answers[i].Allowed = echoed
+			echoed, err := s.probeEcho(listener.Port(), i)
+			outcomes[i].Allowed = echoed
 			if err != nil {
 				return fmt.Errorf("session %d on %v: %w", i, s.Conn, err)
 			}
@@ -82,25 +82,25 @@ func TCP(ctx context.Context, sets []*pair.Set, sessions []Session) (answers []p
 	if err = errors.Join(err, process.Stop()); err != nil { // which writes the rest of the log
 		return nil, err
 	}
-	return answers, readLog(log, answers)
+	return outcomes, fillFromAccessLog(log, outcomes)
 }
 
 // open sends a byte, and reports whether it came back.
-func (s *Session) open(port uint16, id int) (bool, error) {
-	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(s.Conn.Source, 0)), Timeout: timeout}
+func (s *Session) probeEcho(port uint16, id int) (bool, error) {
+	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(s.Conn.Source, 0)), Timeout: ioTimeout}
 	c, err := d.Dial("tcp", netip.AddrPortFrom(s.Conn.Destination, port).String())
 	if err != nil {
 		return false, err
 	}
 	defer func() { _ = c.Close() }() // all that was wanted has been read
-	if err := c.SetDeadline(time.Now().Add(timeout)); err != nil {
+	if err := c.SetDeadline(time.Now().Add(ioTimeout)); err != nil {
 		return false, err
 	}
-	fields := []tlv{{sessionField, strconv.Itoa(id)}}
+	fields := []proxyTLV{{sessionTLVType, strconv.Itoa(id)}}
 	if s.Request.Principal != "" {
-		fields = append(fields, tlv{principalField, s.Request.Principal})
+		fields = append(fields, proxyTLV{principalTLVType, s.Request.Principal})
 	}
-	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(), firstPort+uint16(s.Set)) //nolint:gosec // a few hundred sets
+	source := netip.AddrPortFrom(s.Conn.ProxySource.Addr(), firstSourcePort+uint16(s.SetIndex)) //nolint:gosec // a few hundred sets
 	if _, err := c.Write(append(proxyHeader(source, s.Conn.ProxyDestination, fields), 'x')); err != nil {
 		return false, err
 	}
@@ -112,42 +112,42 @@ func (s *Session) open(port uint16, id int) (bool, error) {
 }
 
 func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
-	var chains list
+	var chains jsonList
 	for i, s := range sets {
-		filters := list{typed("state", "envoy.extensions.filters.network.set_filter_state.v3.Config", object{"on_new_connection": list{object{
+		filters := jsonList{typedExtension("state", "envoy.extensions.filters.network.set_filter_state.v3.Config", jsonObject{"on_new_connection": jsonList{jsonObject{
 			"object_key": authz.PeerPrincipal, "factory_key": "envoy.string", "skip_if_empty": true,
-			"format_string": object{"omit_empty_values": true, "text_format_source": object{
-				"inline_string": "%DYNAMIC_METADATA(" + fieldNamespace + ":" + authz.PeerPrincipal + ")%",
+			"format_string": jsonObject{"omit_empty_values": true, "text_format_source": jsonObject{
+				"inline_string": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + authz.PeerPrincipal + ")%",
 			}},
-		}, peerRule()}})}
+		}, peerAddressRule()}})}
 		for k := range s.Filters {
-			b, err := protojson.Marshal(s.TCP(k))
+			b, err := protojson.Marshal(s.NetworkFilterConfig(k))
 			if err != nil {
 				return nil, err
 			}
-			config := object{}
+			config := jsonObject{}
 			if err := json.Unmarshal(b, &config); err != nil {
 				return nil, err
 			}
-			filters = append(filters, typed(filterName(k), "envoy.extensions.filters.network.rbac.v3.RBAC", config))
+			filters = append(filters, typedExtension(filterName(k), "envoy.extensions.filters.network.rbac.v3.RBAC", config))
 		}
-		filters = append(filters, typed("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
-		chains = append(chains, object{"name": strconv.Itoa(i), "filters": filters, "filter_chain_match": object{"source_ports": list{firstPort + i}}})
+		filters = append(filters, typedExtension("echo", "envoy.extensions.filters.network.echo.v3.Echo", nil))
+		chains = append(chains, jsonObject{"name": strconv.Itoa(i), "filters": filters, "filter_chain_match": jsonObject{"source_ports": jsonList{firstSourcePort + i}}})
 	}
-	field := func(kind int, key string) object {
-		return object{"tlv_type": kind, "on_tlv_present": object{"metadata_namespace": fieldNamespace, "key": key}}
+	field := func(kind int, key string) jsonObject {
+		return jsonObject{"tlv_type": kind, "on_tlv_present": jsonObject{"metadata_namespace": tlvNamespace, "key": key}}
 	}
-	return json.Marshal(object{
-		"node": object{"id": "reference", "cluster": "differential"},
-		"layered_runtime": object{"layers": list{object{"name": "static", "static_layer": object{
+	return json.Marshal(jsonObject{
+		"node": jsonObject{"id": "reference", "cluster": "differential"},
+		"layered_runtime": jsonObject{"layers": jsonList{jsonObject{"name": "static", "static_layer": jsonObject{
 			"re2.max_program_size.error_level": 32768,
 		}}}},
-		"static_resources": object{"listeners": list{object{
-			"name": "tcp", "address": anyAddress(), "filter_chains": chains,
-			"listener_filters": list{proxyProtocol(list{field(principalField, authz.PeerPrincipal), field(sessionField, sessionKey)})},
-			"access_log": list{typed("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog", object{
-				"path": log, "log_format": object{"json_format": object{
-					"session": "%DYNAMIC_METADATA(" + fieldNamespace + ":" + sessionKey + ")%",
+		"static_resources": jsonObject{"listeners": jsonList{jsonObject{
+			"name": "tcp", "address": wildcardAddress(), "filter_chains": chains,
+			"listener_filters": jsonList{proxyProtocolFilter(jsonList{field(principalTLVType, authz.PeerPrincipal), field(sessionTLVType, sessionKey)})},
+			"access_log": jsonList{typedExtension("file", "envoy.extensions.access_loggers.file.v3.FileAccessLog", jsonObject{
+				"path": log, "log_format": jsonObject{"json_format": jsonObject{
+					"session": "%DYNAMIC_METADATA(" + tlvNamespace + ":" + sessionKey + ")%",
 					"details": "%CONNECTION_TERMINATION_DETAILS%",
 					"rbac":    "%DYNAMIC_METADATA(envoy.filters.network.rbac)%",
 				}},
@@ -157,13 +157,13 @@ func tcpBootstrap(sets []*pair.Set, log string) ([]byte, error) {
 }
 
 // readLog completes the answers. Each session has one line.
-func readLog(path string, answers []pair.Answer) error {
+func fillFromAccessLog(path string, outcomes []pair.Outcome) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = f.Close() }() // read only
-	seen := make([]bool, len(answers))
+	seen := make([]bool, len(outcomes))
 	lines := bufio.NewScanner(f)
 	for lines.Scan() {
 		var line struct {
@@ -175,11 +175,11 @@ func readLog(path string, answers []pair.Answer) error {
 			return fmt.Errorf("access log %q: %w", lines.Bytes(), err)
 		}
 		i, err := strconv.Atoi(line.Session)
-		if err != nil || i >= len(answers) || seen[i] {
+		if err != nil || i >= len(outcomes) || seen[i] {
 			return fmt.Errorf("access log %q: not one of the sessions, or twice", lines.Bytes())
 		}
-		seen[i], answers[i].Details = true, line.Details
-		if err := fill(&answers[i], line.RBAC); err != nil {
+		seen[i], outcomes[i].Details = true, line.Details
+		if err := fillFromMetadata(&outcomes[i], line.RBAC); err != nil {
 			return err
 		}
 	}

@@ -22,7 +22,7 @@ type Pair struct {
 // more per time than per pair, and returns the index of one that fails, or -1. It must not be given more than limit.
 func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
 	for {
-		candidates := smaller(p)
+		candidates := smallerPairs(p)
 		found := -1
 		for chunk := range slices.Chunk(candidates, limit) {
 			i, err := fails(chunk)
@@ -41,7 +41,7 @@ func Shrink(p Pair, limit int, fails func([]Pair) (int, error)) (Pair, error) {
 }
 
 // smaller lists pairs with one thing less, large things first.
-func smaller(p Pair) []Pair {
+func smallerPairs(p Pair) []Pair {
 	var out []Pair
 	set := func(filters []pair.Filter) {
 		s := *p.Set
@@ -60,15 +60,15 @@ func smaller(p Pair) []Pair {
 			all[i] = f
 			set(all)
 		}
-		if f.Rules != nil && f.Shadow != nil {
+		if f.Rules != nil && f.ShadowRules != nil {
 			with(pair.Filter{Rules: f.Rules})
-			with(pair.Filter{Shadow: f.Shadow})
+			with(pair.Filter{ShadowRules: f.ShadowRules})
 		}
 		for _, rules := range smallerRules(f.Rules) {
-			with(pair.Filter{Rules: rules, Shadow: f.Shadow})
+			with(pair.Filter{Rules: rules, ShadowRules: f.ShadowRules})
 		}
-		for _, rules := range smallerRules(f.Shadow) {
-			with(pair.Filter{Rules: f.Rules, Shadow: rules})
+		for _, rules := range smallerRules(f.ShadowRules) {
+			with(pair.Filter{Rules: f.Rules, ShadowRules: rules})
 		}
 	}
 	for _, r := range smallerRequests(p.Request) {
@@ -168,27 +168,27 @@ func smallerRequests(r *pair.Request) []*pair.Request {
 	var out []*pair.Request
 	with := func(change func(*pair.Request)) {
 		next := *r
-		next.Lines = slices.Clone(r.Lines)
+		next.HeaderLines = slices.Clone(r.HeaderLines)
 		change(&next)
 		out = append(out, &next)
 	}
 	if r.Principal != "" {
 		with(func(r *pair.Request) { r.Principal = "" })
 	}
-	if r.Address != "" {
-		with(func(r *pair.Request) { r.Address = "" })
+	if r.FilterStateAddress != "" {
+		with(func(r *pair.Request) { r.FilterStateAddress = "" })
 	}
 	if r.Claims != nil {
 		with(func(r *pair.Request) { r.Claims = nil })
 	}
-	if r.Other != nil {
-		with(func(r *pair.Request) { r.Other = nil })
+	if r.OtherMetadata != nil {
+		with(func(r *pair.Request) { r.OtherMetadata = nil })
 	}
 	if !r.HTTP {
 		return out
 	}
-	for i := range r.Lines {
-		with(func(r *pair.Request) { r.Lines = slices.Delete(r.Lines, i, i+1) })
+	for i := range r.HeaderLines {
+		with(func(r *pair.Request) { r.HeaderLines = slices.Delete(r.HeaderLines, i, i+1) })
 	}
 	if r.Method != http.MethodGet {
 		with(func(r *pair.Request) { r.Method = http.MethodGet })
@@ -205,12 +205,12 @@ func smallerRequests(r *pair.Request) []*pair.Request {
 			with(func(r *pair.Request) { r.Target = r.Target[:i] + r.Target[i+1:] })
 		}
 	}
-	for i, l := range r.Lines {
+	for i, l := range r.HeaderLines {
 		for k := range min(len(l.Value), 20) {
-			with(func(r *pair.Request) { r.Lines[i].Value = strings.Trim(l.Value[:k]+l.Value[k+1:], " ") })
+			with(func(r *pair.Request) { r.HeaderLines[i].Value = strings.Trim(l.Value[:k]+l.Value[k+1:], " ") })
 		}
 		if n := len(l.Value); n > 20 {
-			with(func(r *pair.Request) { r.Lines[i].Value = strings.Trim(l.Value[:n/2], " ") })
+			with(func(r *pair.Request) { r.HeaderLines[i].Value = strings.Trim(l.Value[:n/2], " ") })
 		}
 	}
 	return out

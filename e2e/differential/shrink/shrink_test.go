@@ -16,14 +16,14 @@ func TestShrink(t *testing.T) {
 	faulty := func(p shrink.Pair) bool {
 		text := ""
 		for _, f := range p.Set.Filters {
-			text += f.Rules.String() + f.Shadow.String()
+			text += f.Rules.String() + f.ShadowRules.String()
 		}
 		return strings.Contains(text, "uri_template") && strings.Contains(p.Request.Target, "%")
 	}
 	shrunk := 0
 	for i := range uint64(200) {
 		w := gen.New(13, i)
-		s := w.Raw(false)
+		s := w.RawSet(false)
 		p := shrink.Pair{Set: s, Request: w.Requests(s, 1)[0]}
 		if !faulty(p) {
 			continue
@@ -46,8 +46,8 @@ func TestShrink(t *testing.T) {
 		if !faulty(got) {
 			t.Fatal("what is left does not fail")
 		}
-		if len(got.Request.Lines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil || size(got.Set) > 1 {
-			t.Errorf("stream %d: left are %d policies, %+v", i, size(got.Set), got.Request)
+		if len(got.Request.HeaderLines) > 0 || got.Request.Target != "/%" || got.Request.Claims != nil || countPolicies(got.Set) > 1 {
+			t.Errorf("stream %d: left are %d policies, %+v", i, countPolicies(got.Set), got.Request)
 		}
 	}
 	if shrunk < 5 {
@@ -56,10 +56,10 @@ func TestShrink(t *testing.T) {
 }
 
 // size counts policies.
-func size(s *pair.Set) int {
+func countPolicies(s *pair.Set) int {
 	n := 0
 	for _, f := range s.Filters {
-		for _, rules := range []*rbacv3.RBAC{f.Rules, f.Shadow} {
+		for _, rules := range []*rbacv3.RBAC{f.Rules, f.ShadowRules} {
 			n += len(rules.GetPolicies())
 		}
 	}

@@ -25,25 +25,25 @@ import (
 )
 
 // pod is a destination in a process of its own, which can be stopped.
-type pod struct {
+type podProcess struct {
 	addr netip.Addr
 	cmd  *exec.Cmd
 }
 
 // order is what a pod's process is told on its standard input.
-type order struct {
+type podConfig struct {
 	Address   string // of its HBONE port
 	Cert, Key []byte // DER
 }
 
 // startPod starts this binary again, as a pod.
-func startPod(t *testing.T, s *sidebyside.Side, addr string) *pod {
+func startPod(t *testing.T, s *sidebyside.Side, addr string) *podProcess {
 	t.Helper()
 	id := s.PodTLS().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
 	testutil.NoError(t, err)
 	cmd := exec.Command(os.Args[0])
-	cmd.Env, cmd.Stderr = append(os.Environ(), envPod+"=1"), os.Stderr
+	cmd.Env, cmd.Stderr = append(os.Environ(), podModeEnv+"=1"), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, err := cmd.StdinPipe()
 	testutil.NoError(t, err)
@@ -54,15 +54,15 @@ func startPod(t *testing.T, s *sidebyside.Side, addr string) *pod {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	})
-	testutil.NoError(t, json.NewEncoder(in).Encode(order{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
+	testutil.NoError(t, json.NewEncoder(in).Encode(podConfig{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
 	_, err = io.ReadFull(out, make([]byte, 1)) // it listens
 	testutil.NoError(t, err)
-	return &pod{netip.MustParseAddr(addr), cmd}
+	return &podProcess{netip.MustParseAddr(addr), cmd}
 }
 
 // servePod is the pod's process.
 func servePod() error {
-	var o order
+	var o podConfig
 	if err := json.NewDecoder(os.Stdin).Decode(&o); err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func servePod() error {
 		Certificates: []tls.Certificate{{Certificate: [][]byte{o.Cert}, PrivateKey: key}},
 		MinVersion:   tls.VersionTLS13, NextProtos: []string{"h2"}, ClientAuth: tls.RequireAnyClientCert,
 	}
-	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { sidebyside.Accept(w, r, answer) }))
+	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { sidebyside.AcceptTunnel(w, r, serveOK) }))
 	return errors.New("the listener is closed")
 }
 
 // answer is the application.
-func answer(c *sidebyside.Conn) {
+func serveOK(c *sidebyside.Conn) {
 	c.ServeHTTP1(func(*http.Request) bool {
 		_, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")
 		return err == nil
@@ -94,28 +94,28 @@ func answer(c *sidebyside.Conn) {
 }
 
 // freeze stops the process: its kernel goes on taking connections and data.
-func (p *pod) freeze() error { return p.cmd.Process.Signal(syscall.SIGSTOP) }
+func (p *podProcess) freeze() error { return p.cmd.Process.Signal(syscall.SIGSTOP) }
 
-func (p *pod) thaw() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
+func (p *podProcess) thaw() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
 
 // die makes the kernel lose all packets that the pod sends, resets and acknowledgements too, as when its node is gone.
-func (p *pod) die() error { return netlink.RuleAdd(p.lost()) }
+func (p *podProcess) dropPackets() error { return netlink.RuleAdd(p.blackholeRule()) }
 
-func (p *pod) rise() error { return netlink.RuleDel(p.lost()) }
+func (p *podProcess) restorePackets() error { return netlink.RuleDel(p.blackholeRule()) }
 
-func (p *pod) lost() *netlink.Rule {
+func (p *podProcess) blackholeRule() *netlink.Rule {
 	r := netlink.NewRule()
-	r.Priority, r.Type, r.Family = lossFirst, unix.RTN_BLACKHOLE, unix.AF_INET
+	r.Priority, r.Type, r.Family = blackholeRulePriority, unix.RTN_BLACKHOLE, unix.AF_INET
 	r.Src = &net.IPNet{IP: p.addr.AsSlice(), Mask: net.CIDRMask(32, 32)}
 	return r
 }
 
 // The kernel looks up local addresses before all rules. In our own namespace we put that behind those of lost packets.
-const lossFirst, localThen = 5, 10
+const blackholeRulePriority, localRulePriority = 5, 10
 
-func allowLosses() error {
+func demoteLocalRule() error {
 	local := netlink.NewRule()
-	local.Priority, local.Table, local.Family = localThen, unix.RT_TABLE_LOCAL, unix.AF_INET
+	local.Priority, local.Table, local.Family = localRulePriority, unix.RT_TABLE_LOCAL, unix.AF_INET
 	if err := netlink.RuleAdd(local); err != nil {
 		return fmt.Errorf("moving the rule for local addresses: %w", err)
 	}

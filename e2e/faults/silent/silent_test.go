@@ -31,21 +31,21 @@ import (
 
 // What this binary is told when it starts itself.
 const (
-	envPod    = "SILENT_POD"    // set: it is a pod
-	envInside = "SILENT_INSIDE" // set: it is in its own network namespace
+	podModeEnv     = "SILENT_POD"    // set: it is a pod
+	inNamespaceEnv = "SILENT_INSIDE" // set: it is in its own network namespace
 )
 
 func TestMain(m *testing.M) {
 	var err error
 	switch {
-	case os.Getenv(envPod) != "":
+	case os.Getenv(podModeEnv) != "":
 		err = servePod()
-	case os.Getenv(envInside) != "":
-		if err = errors.Join(netns.Up("lo"), allowLosses()); err == nil {
+	case os.Getenv(inNamespaceEnv) != "":
+		if err = errors.Join(netns.SetLinkUp("lo"), demoteLocalRule()); err == nil {
 			sidebyside.Main(m)
 		}
 	default:
-		err = enter()
+		err = runInNamespace()
 	}
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -58,13 +58,13 @@ func TestMain(m *testing.M) {
 }
 
 // enter gets the binaries, which may have to be downloaded, and runs the tests in a network namespace of their own.
-func enter() error {
+func runInNamespace() error {
 	if os.Geteuid() != 0 {
-		const why = "NOT RUN: making a network namespace needs root"
+		const reason = "NOT RUN: making a network namespace needs root"
 		if os.Getenv("CI") == "true" {
-			return errors.New(why)
+			return errors.New(reason)
 		}
-		fmt.Fprintln(os.Stderr, why)
+		fmt.Fprintln(os.Stderr, reason)
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
@@ -74,7 +74,7 @@ func enter() error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	waypoint, err := proxyproc.Built(ctx, dir)
+	waypoint, err := proxyproc.WaypointBinary(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -85,85 +85,85 @@ func enter() error {
 	runtime.LockOSThread() // the death signal comes when the thread ends that has started the child
 	defer runtime.UnlockOSThread()
 	cmd := exec.Command(os.Args[0], os.Args[1:]...)
-	cmd.Env = append(os.Environ(), envInside+"=1", "WAYPOINT_BINARY="+waypoint, envoy.Override+"="+theirs)
+	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1", "WAYPOINT_BINARY="+waypoint, envoy.BinaryEnvVar+"="+theirs)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: unix.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
 	return cmd.Run()
 }
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // One or two of four endpoints fall silent while clients send 200 requests a second. After the first seconds fewer than one in 200 is slow through our waypoint, and fewer
 // than through Envoy. When the endpoints answer again they get requests again.
-func TestSilentEndpoints(t *testing.T) {
+func TestUnresponsiveEndpointsAreAvoided(t *testing.T) {
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Method: http.MethodGet, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.Network) },
-		Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { answer(c) },
+		Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { serveOK(c) },
 	})
-	pods := map[*sidebyside.Side][]*pod{}
+	pods := map[*sidebyside.Side][]*podProcess{}
 	lab.Each(func(s *sidebyside.Side) {
-		for _, host := range others {
+		for _, host := range extraPodSuffixes {
 			pods[s] = append(pods[s], startPod(t, s, s.Network+host))
 		}
 	})
-	type trouble struct{ begin, end func(*pod) error }
-	dead, stopped := trouble{(*pod).die, (*pod).rise}, trouble{(*pod).freeze, (*pod).thaw}
+	type podFault struct{ begin, end func(*podProcess) error }
+	dead, stopped := podFault{(*podProcess).dropPackets, (*podProcess).restorePackets}, podFault{(*podProcess).freeze, (*podProcess).thaw}
 	for _, tt := range []struct {
 		name string
-		pods []trouble
+		pods []podFault
 	}{
-		{"a dead node", []trouble{dead}},
-		{"a stopped process and a dead node", []trouble{stopped, dead}},
+		{"a dead node", []podFault{dead}},
+		{"a stopped process and a dead node", []podFault{stopped, dead}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var mu sync.Mutex
 			slow := map[*sidebyside.Side]float64{}
-			lab.Both(func(s *sidebyside.Side) {
-				l := newLoad(s)
+			lab.EachParallel(func(s *sidebyside.Side) {
+				l := newOpenLoopClients(s)
 				l.run(time.Second) // makes connections
-				for i, what := range tt.pods {
-					testutil.NoError(t, what.begin(pods[s][i]))
+				for i, fault := range tt.pods {
+					testutil.NoError(t, fault.begin(pods[s][i]))
 				}
 				first := l.run(3 * time.Second)
-				part := l.run(6 * time.Second)
-				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*part)
-				if s == lab.Ours {
-					if got := flagged(t, s); got != len(tt.pods) {
+				slowFraction := l.run(6 * time.Second)
+				t.Logf("%s: slow in the first three seconds %.1f %%, then %.2f %%", s.Name, 100*first, 100*slowFraction)
+				if s == lab.Waypoint {
+					if got := countUnresponsive(t, s); got != len(tt.pods) {
 						t.Errorf("/clusters shows %d endpoints without an answer, want %d", got, len(tt.pods))
 					}
 				}
-				for i, what := range tt.pods {
-					testutil.NoError(t, what.end(pods[s][i]))
+				for i, fault := range tt.pods {
+					testutil.NoError(t, fault.end(pods[s][i]))
 				}
 				mu.Lock()
 				defer mu.Unlock()
-				slow[s] = part
+				slow[s] = slowFraction
 			})
-			if ours, theirs := slow[lab.Ours], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
+			if ours, theirs := slow[lab.Waypoint], slow[lab.Envoy]; ours >= 0.005 || ours > 0 && ours >= theirs {
 				t.Errorf("%.2f %% of our requests are slow, %.2f %% of Envoy's", 100*ours, 100*theirs)
 			}
-			for end := time.Now().Add(20 * time.Second); flagged(t, lab.Ours) > 0; time.Sleep(100 * time.Millisecond) {
+			for end := time.Now().Add(20 * time.Second); countUnresponsive(t, lab.Waypoint) > 0; time.Sleep(100 * time.Millisecond) {
 				if time.Now().After(end) {
 					t.Fatal("endpoints that answer again are still avoided")
 				}
-				newLoad(lab.Ours).run(100 * time.Millisecond)
+				newOpenLoopClients(lab.Waypoint).run(100 * time.Millisecond)
 			}
 		})
 	}
 }
 
 // others are the pods beside the one that the configuration has.
-var others = []string{".4", ".5", ".6"}
+var extraPodSuffixes = []string{".4", ".5", ".6"}
 
 func addEndpoints(r *testmesh.Resources, network string) {
-	locality := r.Endpoints[0]["endpoints"].([]any)[0].(object)
+	locality := r.Endpoints[0]["endpoints"].([]any)[0].(jsonObject)
 	first := locality["lb_endpoints"].([]any)[0]
 	text, err := json.Marshal(first)
 	if err != nil {
 		panic(err) // it was JSON
 	}
-	for _, host := range others {
-		var o object
+	for _, host := range extraPodSuffixes {
+		var o jsonObject
 		if err := json.Unmarshal([]byte(strings.ReplaceAll(string(text), network+".2", network+host)), &o); err != nil {
 			panic(err)
 		}
@@ -172,7 +172,7 @@ func addEndpoints(r *testmesh.Resources, network string) {
 }
 
 // flagged is how many endpoints the waypoint shows as silent.
-func flagged(t *testing.T, s *sidebyside.Side) int {
+func countUnresponsive(t *testing.T, s *sidebyside.Side) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
@@ -183,10 +183,10 @@ func flagged(t *testing.T, s *sidebyside.Side) int {
 
 // load is clients that send requests whatever becomes of the earlier ones. Each has an HBONE connection of its own, so that tunnels in which a request waits are
 // not all that it may have.
-type load [8]*http.Client
+type openLoopClients [8]*http.Client
 
-func newLoad(s *sidebyside.Side) *load {
-	l := &load{}
+func newOpenLoopClients(s *sidebyside.Side) *openLoopClients {
+	l := &openLoopClients{}
 	for i := range l {
 		c := s.Client().HTTP(sidebyside.Authority, false)
 		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
@@ -196,9 +196,9 @@ func newLoad(s *sidebyside.Side) *load {
 }
 
 // run sends 200 requests a second for a while, and returns which part of them failed or took more than a second.
-func (l *load) run(lasts time.Duration) float64 {
+func (l *openLoopClients) run(duration time.Duration) float64 {
 	const every = 5 * time.Millisecond
-	n := int(lasts / every)
+	n := int(duration / every)
 	took := make([]time.Duration, n)
 	var wg sync.WaitGroup
 	tick := time.NewTicker(every)

@@ -13,7 +13,7 @@ import (
 
 // ingress is the gateway that Istio's tests find in a mesh, by its names and labels. Its own listener is never asked; the tests
 // configure others, for the ports of the service.
-const ingress = `
+const ingressGatewayManifest = `
 apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata:
@@ -26,7 +26,7 @@ spec:
   listeners: [{name: unused, port: 15443, protocol: HTTP, hostname: unused.example}]
 `
 
-const ports = `
+const ingressServiceManifest = `
 apiVersion: v1
 kind: Service
 metadata: {name: istio-ingressgateway, namespace: istio-system}
@@ -36,14 +36,14 @@ spec:
 
 // startIngress makes the gateway. The pod's address is that of its load balancer.
 func startIngress(ctx context.Context, t *testing.T, l *lab.Lab) {
-	if err := l.Apply(ctx, ingress); err != nil {
+	if err := l.Apply(ctx, ingressGatewayManifest); err != nil {
 		t.Fatal(err)
 	}
 	pods, err := l.WaitReady(ctx, "istio-system", "istio=ingressgateway", 1, 2*time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := l.Apply(ctx, ports); err != nil {
+	if err := l.Apply(ctx, ingressServiceManifest); err != nil {
 		t.Fatal(err)
 	}
 	out, err := l.Shell(ctx, fmt.Sprintf(`kubectl patch service -n istio-system istio-ingressgateway --subresource=status --type=merge -p '{"status":{"loadBalancer":{"ingress":[{"ip":%q}]}}}'`, pods[0].Status.PodIP))

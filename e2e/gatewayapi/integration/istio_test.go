@@ -22,23 +22,23 @@ import (
 )
 
 var (
-	proxy   = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
-	which   = flag.String("which", "", "Istio's tests, as for go test -run; empty: all that are not left out")
-	reports = flag.String("reports", "", "the folder that gets what became of each test; empty: the run fails if one does")
+	proxyName   = flag.String("proxy", "gowaypoint", "whose waypoint is tried: gowaypoint or envoy")
+	testPattern = flag.String("which", "", "Istio's tests, as for go test -run; empty: all that are not left out")
+	reportDir   = flag.String("reports", "", "the folder that gets what became of each test; empty: the run fails if one does")
 )
 
 // envTests tells the process inside the lab where Istio's compiled tests are.
-const envTests = "GOWAYPOINT_ISTIO_TESTS"
+const testBinaryEnv = "GOWAYPOINT_ISTIO_TESTS"
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	programs := append(images.Programs(true), images.Metrics)
-	if os.Getenv(envTests) != "" || os.Geteuid() != 0 { // inside, or without root, which the lab says it needs
+	programs := append(images.Programs(true), images.PrometheusProgram)
+	if os.Getenv(testBinaryEnv) != "" || os.Geteuid() != 0 { // inside, or without root, which the lab says it needs
 		os.Exit(lab.Main(m, programs...))
 	}
 	dir, err := os.MkdirTemp("", "istio-tests-")
 	if err == nil {
-		err = errors.Join(images.Download(context.Background(), true), compile(dir), os.Setenv(envTests, filepath.Join(dir, "tests")))
+		err = errors.Join(images.Download(context.Background(), true), compileIstioTests(dir), os.Setenv(testBinaryEnv, filepath.Join(dir, "tests")))
 	}
 	code := 1
 	if err == nil {
@@ -51,7 +51,7 @@ func TestMain(m *testing.M) {
 }
 
 // compile builds Istio's tests. What they need beside our own requirements goes into a copy of go.mod.
-func compile(dir string) error {
+func compileIstioTests(dir string) error {
 	for _, name := range []string{"go.mod", "go.sum"} {
 		text, err := os.ReadFile(filepath.Join("..", name))
 		if err == nil {
@@ -62,25 +62,25 @@ func compile(dir string) error {
 		}
 	}
 	cmd := exec.Command("go", "test", "-modfile="+filepath.Join(dir, "go.mod"), "-mod=mod", "-tags=integ", "-vet=off", "-ldflags=-s -w", //nolint:noctx // go test has a limit
-		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+Suite)
+		"-c", "-o", filepath.Join(dir, "tests"), "istio.io/istio/"+SuitePath)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
 }
 
 // values are the settings with which Istio's own runs install it, as far as they concern these tests.
-var values = []string{
+var installValues = []string{
 	"meshConfig.discoverySelectors[0].matchExpressions[0].key=istio.io/test-exclude-namespace",
 	"meshConfig.discoverySelectors[0].matchExpressions[0].operator=DoesNotExist",
 }
 
 // settings are variables of istiod's environment, for the same reason. The last one has the ingress gateway take the tests' Gateways: istiod, which made it, would
 // leave them out, unlike for one that was installed.
-var settings = []string{
+var istiodEnv = []string{
 	"ENABLE_WILDCARD_HOST_SERVICE_ENTRIES_FOR_TLS=true", "PILOT_ENABLE_ALPHA_GATEWAY_API=true", "PILOT_ENABLE_STRICT_GATEWAY_MERGING=false",
 }
 
 // waypoints has istiod take our image for waypoints alone: other gateways stay Envoy's.
-const waypoints = `
+const waypointImageConfigMap = `
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: waypoints, namespace: istio-system, labels: {gateway.istio.io/defaults-for-class: istio-waypoint}}
@@ -91,26 +91,26 @@ data:
 func TestIstio(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 25*time.Minute)
 	defer cancel()
-	source, err := images.Istio(ctx, Suite)
+	source, err := images.IstioPath(ctx, SuitePath)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if *which == "" {
-		tests, err := Tests(source)
+	if *testPattern == "" {
+		tests, err := ListTests(source)
 		if err != nil {
 			t.Fatal(err)
 		}
-		*which = "^(" + strings.Join(slices.DeleteFunc(tests, func(name string) bool { return LeftOut(name) != "" }), "|") + ")$"
+		*testPattern = "^(" + strings.Join(slices.DeleteFunc(tests, func(name string) bool { return ExclusionReason(name) != "" }), "|") + ")$"
 	}
 	l, err := lab.StartWith(ctx, lab.Options{
-		Captured: true, Images: stand(ctx, t), Values: append(values, "values.global.proxy.image="+images.EnvoyProxy), Settings: settings,
+		CaptureTraffic: true, Images: substituteImages(ctx, t), InstallValues: append(installValues, "values.global.proxy.image="+images.EnvoyImageName), IstiodEnv: istiodEnv,
 	}, t.Logf)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Stop()
-	if *proxy == "gowaypoint" {
-		if err := l.Apply(ctx, fmt.Sprintf(waypoints, lab.WaypointImage)); err != nil {
+	if *proxyName == "gowaypoint" {
+		if err := l.Apply(ctx, fmt.Sprintf(waypointImageConfigMap, lab.WaypointImage)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -120,30 +120,30 @@ func TestIstio(t *testing.T) {
 		t.Fatal(err)
 	}
 	work := t.TempDir()
-	cmd := exec.CommandContext(ctx, os.Getenv(envTests), "-test.v", "-test.run="+*which, "-test.timeout=24m", //nolint:gosec // compiled above
+	cmd := exec.CommandContext(ctx, os.Getenv(testBinaryEnv), "-test.v", "-test.run="+*testPattern, "-test.timeout=24m", //nolint:gosec // compiled above
 		"--istio.test.kube.config="+kubeconfig, "--istio.test.kube.deploy=false", "--istio.test.hub=gowaypoint.lab", "--istio.test.tag=test",
 		"--istio.test.work_dir="+work)
 	cmd.Dir = source
 	// A program that is built with -trimpath does not know where its source is.
-	root := strings.TrimSuffix(source, Suite)
+	root := strings.TrimSuffix(source, SuitePath)
 	cmd.Env = append(os.Environ(), "REPO_ROOT="+root, "TARGET_OUT="+work, "LOCAL_OUT="+work)
 	var results Results
 	cmd.Stdout, cmd.Stderr = io.MultiWriter(os.Stdout, &results), os.Stderr
 	failed := cmd.Run()
 	outcomes := results.Outcomes()
-	if failed != nil && (*reports == "" || len(outcomes) == 0) {
+	if failed != nil && (*reportDir == "" || len(outcomes) == 0) {
 		pods, _ := l.Shell(ctx, "kubectl get pods -A -o wide") // what it says is all there is
 		t.Errorf("%v\n%s", failed, pods)
 	}
-	if *reports != "" {
-		if err := Write(*reports, *proxy, outcomes); err != nil {
+	if *reportDir != "" {
+		if err := WriteOutcomes(*reportDir, *proxyName, outcomes); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
 // stand returns what stands in for the images of Istio's tests. Those that only have to be there say 200 to everything.
-func stand(ctx context.Context, t *testing.T) map[string]runner.Image {
+func substituteImages(ctx context.Context, t *testing.T) map[string]runner.Image {
 	made := map[string]runner.Image{}
 	add := func(name string, i runner.Image, err error) {
 		if err != nil {
@@ -154,14 +154,14 @@ func stand(ctx context.Context, t *testing.T) map[string]runner.Image {
 	echo, err := images.Echo(ctx)
 	add("gowaypoint.lab/app:test", echo, err)
 	envoy, err := images.Envoy(ctx)
-	add(images.EnvoyProxy, envoy, err)
+	add(images.EnvoyImageName, envoy, err)
 	prometheus, err := images.Prometheus()
 	add("quay.io/prometheus/prometheus:v3.10.0", prometheus, err)
 	for name, port := range map[string]string{
 		"ghcr.io/prometheus-operator/prometheus-config-reloader:v0.89.0": "8080",
 		"registry.istio.io/testing/fake-registry:1.6":                    "1338",
 	} {
-		i, err := images.Basic("HTTP_PORT="+port, "H2C_PORT=1"+port, "HTTPS_PORT=2"+port)
+		i, err := images.EchoBasic("HTTP_PORT="+port, "H2C_PORT=1"+port, "HTTPS_PORT=2"+port)
 		add(name, i, err)
 	}
 	return made

@@ -9,9 +9,9 @@ import (
 )
 
 func TestOutcomes(t *testing.T) {
-	output := `=== RUN   TestPlain
+	output := `=== RUN   TestStripIstioExtensions
     istio.go:1: a line
---- PASS: TestPlain (0.01s)
+--- PASS: TestStripIstioExtensions (0.01s)
 === RUN   TestCases
 === RUN   TestCases/a
 === RUN   TestCases/a/b
@@ -29,7 +29,7 @@ func TestOutcomes(t *testing.T) {
 === RUN   TestCutShort
 panic: a sidecar was wanted
 `
-	want := map[string]string{"TestPlain": Passes, "TestCases": Passes, "TestNothing": Skips, "TestSkipped": Skips, "TestBad": Fails, "TestCutShort": Fails}
+	want := map[string]string{"TestStripIstioExtensions": OutcomePass, "TestCases": OutcomePass, "TestNothing": OutcomeSkip, "TestSkipped": OutcomeSkip, "TestBad": OutcomeFail, "TestCutShort": OutcomeFail}
 	var r Results
 	if _, err := io.Copy(&r, iotest.HalfReader(strings.NewReader(output))); err != nil {
 		t.Fatal(err)

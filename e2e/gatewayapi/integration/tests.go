@@ -11,12 +11,12 @@ import (
 )
 
 // Suite is the package of Istio's module whose tests are run.
-const Suite = "tests/integration/ambient"
+const SuitePath = "tests/integration/ambient"
 
 // Tests returns the names of the tests in a folder, in their order. They are read from the files, since Istio's tests are behind a build tag and their
 // program begins with an installation, whatever it is asked.
-func Tests(folder string) (names []string, err error) {
-	files, err := filepath.Glob(filepath.Join(folder, "*_test.go"))
+func ListTests(dir string) (names []string, err error) {
+	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
 	if err != nil {
 		return nil, err
 	}
@@ -32,7 +32,7 @@ func Tests(folder string) (names []string, err error) {
 		}
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("%s: no tests", folder)
+		return nil, fmt.Errorf("%s: no tests", dir)
 	}
 	slices.Sort(names)
 	return names, nil

@@ -52,45 +52,45 @@ func run(file, data, listen string) error {
 	if err != nil {
 		return err
 	}
-	found := discovery.NewManager(context.Background(), log, registry, metrics)
+	discoverer := discovery.NewManager(context.Background(), log, registry, metrics)
 	scraper, err := scrape.NewManager(nil, log, nil, db, nil, registry)
 	if err != nil {
 		return err
 	}
-	where := map[string]discovery.Configs{}
+	discoveryConfigs := map[string]discovery.Configs{}
 	for _, job := range settings.ScrapeConfigs {
-		where[job.JobName] = job.ServiceDiscoveryConfigs
+		discoveryConfigs[job.JobName] = job.ServiceDiscoveryConfigs
 	}
-	if err := errors.Join(scraper.ApplyConfig(settings), found.ApplyConfig(where)); err != nil {
+	if err := errors.Join(scraper.ApplyConfig(settings), discoverer.ApplyConfig(discoveryConfigs)); err != nil {
 		return err
 	}
 	ended := make(chan error, 3)
-	go func() { ended <- found.Run() }()
-	go func() { ended <- scraper.Run(found.SyncCh()) }()
-	go func() { ended <- http.ListenAndServe(listen, answers(db)) }() //nolint:gosec // nobody is slow here
+	go func() { ended <- discoverer.Run() }()
+	go func() { ended <- scraper.Run(discoverer.SyncCh()) }()
+	go func() { ended <- http.ListenAndServe(listen, newAPIHandler(db)) }() //nolint:gosec // nobody is slow here
 	return <-ended
 }
 
 // answers are those of Prometheus's HTTP API.
-func answers(db *tsdb.DB) http.Handler {
+func newAPIHandler(db *tsdb.DB) http.Handler {
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
 	mux := http.NewServeMux()
 	for _, path := range []string{"/-/ready", "/-/healthy", "/-/reload"} {
 		mux.HandleFunc(path, func(http.ResponseWriter, *http.Request) {})
 	}
 	mux.HandleFunc("/api/v1/query", func(w http.ResponseWriter, r *http.Request) {
-		answer, err := query(r.Context(), engine, db, r.FormValue("query"))
+		response, err := runInstantQuery(r.Context(), engine, db, r.FormValue("query"))
 		if err != nil {
-			answer = map[string]any{"status": "error", "errorType": "execution", "error": err.Error()}
+			response = map[string]any{"status": "error", "errorType": "execution", "error": err.Error()}
 			w.WriteHeader(http.StatusUnprocessableEntity)
 		}
-		_ = json.NewEncoder(w).Encode(answer) // the client may have gone
+		_ = json.NewEncoder(w).Encode(response) // the client may have gone
 	})
 	return mux
 }
 
 // query asks for what is true now.
-func query(ctx context.Context, engine *promql.Engine, db *tsdb.DB, text string) (answer any, err error) {
+func runInstantQuery(ctx context.Context, engine *promql.Engine, db *tsdb.DB, text string) (response any, err error) {
 	q, err := engine.NewInstantQuery(ctx, db, nil, text, time.Now())
 	if err != nil {
 		return nil, err

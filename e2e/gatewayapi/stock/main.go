@@ -14,7 +14,7 @@ import (
 )
 
 // binary is where an image of the lab has the stock Envoy.
-const binary = "/usr/local/bin/stock-envoy"
+const stockEnvoyPath = "/usr/local/bin/stock-envoy"
 
 func main() {
 	code, err := run(os.Args[1:])
@@ -35,7 +35,7 @@ func run(args []string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	agent, bootstrap, err := rewrite(text)
+	agentSocket, bootstrap, err := rewriteBootstrap(text)
 	if err != nil {
 		return 0, fmt.Errorf("%s: %w", args[at], err)
 	}
@@ -43,7 +43,7 @@ func run(args []string) (int, error) {
 	if err := os.WriteFile(file, bootstrap, 0o600); err != nil {
 		return 0, err
 	}
-	if err := relay(agent+suffix, agent); err != nil {
+	if err := startXDSRelay(agentSocket+relaySocketSuffix, agentSocket); err != nil {
 		return 0, err
 	}
 	args = slices.Clone(args)
@@ -51,7 +51,7 @@ func run(args []string) (int, error) {
 
 	// The kernel sends the death signal when the thread that started Envoy ends, so this one has to stay.
 	runtime.LockOSThread()
-	cmd := exec.Command(binary, args...) //nolint:gosec,noctx // Istio's agent ends it
+	cmd := exec.Command(stockEnvoyPath, args...) //nolint:gosec,noctx // Istio's agent ends it
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
@@ -73,10 +73,10 @@ func run(args []string) (int, error) {
 }
 
 // suffix of our own socket, beside the one where the agent serves istiod's configuration.
-const suffix = ".stock"
+const relaySocketSuffix = ".stock"
 
 // rewrite takes Istio's extension out of a bootstrap, has the configuration come from our socket, and returns the agent's.
-func rewrite(text []byte) (agent string, bootstrap []byte, err error) {
+func rewriteBootstrap(text []byte) (agentSocket string, bootstrap []byte, err error) {
 	var b map[string]any
 	if err := json.Unmarshal(text, &b); err != nil {
 		return "", nil, err
@@ -89,29 +89,29 @@ func rewrite(text []byte) (agent string, bootstrap []byte, err error) {
 			return strings.HasPrefix(url, "type.googleapis.com/istio.")
 		})
 	}
-	walk(b, func(o map[string]any) {
+	walkJSONObjects(b, func(o map[string]any) {
 		if path, ok := o["path"].(string); ok && strings.HasSuffix(path, "/XDS") {
-			agent, o["path"] = path, path+suffix
+			agentSocket, o["path"] = path, path+relaySocketSuffix
 		}
 	})
-	if agent == "" {
+	if agentSocket == "" {
 		return "", nil, errors.New("the agent's socket, …/XDS, is not in it")
 	}
 	bootstrap, err = json.Marshal(b)
-	return agent, bootstrap, err
+	return agentSocket, bootstrap, err
 }
 
 // walk calls f for each object in a JSON value.
-func walk(value any, f func(map[string]any)) {
+func walkJSONObjects(value any, f func(map[string]any)) {
 	switch value := value.(type) {
 	case map[string]any:
 		f(value)
 		for _, v := range value {
-			walk(v, f)
+			walkJSONObjects(v, f)
 		}
 	case []any:
 		for _, v := range value {
-			walk(v, f)
+			walkJSONObjects(v, f)
 		}
 	}
 }

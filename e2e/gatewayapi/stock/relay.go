@@ -12,7 +12,7 @@ import (
 )
 
 // relay serves on one socket what another one has, without what only Istio's Envoy knows. It goes on until the process ends.
-func relay(socket, from string) error {
+func startXDSRelay(socket, from string) error {
 	conn, err := grpc.NewClient("unix:"+from, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)))
 	if err != nil {
@@ -26,7 +26,7 @@ func relay(socket, from string) error {
 		return err
 	}
 	server := grpc.NewServer(grpc.MaxRecvMsgSize(math.MaxInt32))
-	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, ads{client: discoveryv3.NewAggregatedDiscoveryServiceClient(conn)})
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(server, adsRelay{client: discoveryv3.NewAggregatedDiscoveryServiceClient(conn)})
 	go func() {
 		fmt.Fprintln(os.Stderr, "stock: relay:", server.Serve(listener))
 		os.Exit(1)
@@ -35,12 +35,12 @@ func relay(socket, from string) error {
 }
 
 // ads speaks the incremental protocol alone, which is what the agent asks for.
-type ads struct {
+type adsRelay struct {
 	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
 	client discoveryv3.AggregatedDiscoveryServiceClient
 }
 
-func (a ads) DeltaAggregatedResources(envoy discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+func (a adsRelay) DeltaAggregatedResources(envoy discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
 	istiod, err := a.client.DeltaAggregatedResources(envoy.Context())
 	if err != nil {
 		return err
@@ -59,7 +59,7 @@ func (a ads) DeltaAggregatedResources(envoy discoveryv3.AggregatedDiscoveryServi
 		if err != nil {
 			return err
 		}
-		if err := plain(response.ProtoReflect()); err != nil {
+		if err := stripIstioExtensions(response.ProtoReflect()); err != nil {
 			return err
 		}
 		if err := envoy.Send(response); err != nil {

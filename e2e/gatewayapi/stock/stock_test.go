@@ -14,7 +14,7 @@ import (
 )
 
 // What istiod sends a waypoint keeps everything but what only Istio's Envoy has.
-func TestPlain(t *testing.T) {
+func TestStripIstioExtensions(t *testing.T) {
 	r, err := testmesh.Config{
 		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("10.0.0.2"), Port: testmesh.HTTP,
 	}.Resources()
@@ -39,7 +39,7 @@ func TestPlain(t *testing.T) {
 			t.Fatal(err)
 		}
 		before += text(packed)
-		if err := plain(packed.ProtoReflect()); err != nil {
+		if err := stripIstioExtensions(packed.ProtoReflect()); err != nil {
 			t.Fatal(err)
 		}
 		after += text(packed)
@@ -56,16 +56,16 @@ func TestPlain(t *testing.T) {
 	}
 }
 
-func TestRewrite(t *testing.T) {
+func TestRewriteBootstrap(t *testing.T) {
 	file := `{"bootstrap_extensions": [
 		{"name": "metadata_discovery", "typed_config": {"@type": "type.googleapis.com/udpa.type.v1.TypedStruct", "type_url": "type.googleapis.com/istio.workload.BootstrapExtension"}},
 		{"name": "kept"}], "pipe": {"path": "etc/istio/proxy/XDS"}}`
-	agent, bootstrap, err := rewrite([]byte(file))
+	agent, bootstrap, err := rewriteBootstrap([]byte(file))
 	want := `{"bootstrap_extensions":[{"name":"kept"}],"pipe":{"path":"etc/istio/proxy/XDS.stock"}}`
 	if err != nil || agent != "etc/istio/proxy/XDS" || string(bootstrap) != want {
 		t.Errorf("%s, %s, %v, want %s", agent, bootstrap, err, want)
 	}
-	if _, _, err := rewrite([]byte(`{}`)); err == nil {
+	if _, _, err := rewriteBootstrap([]byte(`{}`)); err == nil {
 		t.Error("a bootstrap without the agent's socket was taken")
 	}
 	if _, err := run([]string{"-c", os.DevNull}); err == nil {

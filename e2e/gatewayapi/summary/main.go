@@ -21,7 +21,7 @@ import (
 )
 
 //go:embed page.md
-var page string
+var pageTemplate string
 
 func main() {
 	out := flag.String("out", "", "the file to write")
@@ -33,20 +33,20 @@ func main() {
 }
 
 // results are a proxy's: the suite's report, and what became of each test.
-type results struct {
+type proxyResults struct {
 	confv1.ConformanceReport
-	tests map[string]string
+	outcomes map[string]string
 }
 
-func run(out, folder string) error {
-	if out == "" || folder == "" {
+func run(out, dir string) error {
+	if out == "" || dir == "" {
 		return errors.New("usage: summary -out PAGE FOLDER")
 	}
-	var ours, envoy results
+	var ours, envoy proxyResults
 	for name, into := range map[string]any{
-		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.tests, "envoy": &envoy.ConformanceReport, "envoy-tests": &envoy.tests,
+		"gowaypoint": &ours.ConformanceReport, "gowaypoint-tests": &ours.outcomes, "envoy": &envoy.ConformanceReport, "envoy-tests": &envoy.outcomes,
 	} {
-		file := filepath.Join(folder, name+".yaml")
+		file := filepath.Join(dir, name+".yaml")
 		text, err := os.ReadFile(file) //nolint:gosec // the user's
 		if err != nil {
 			return err
@@ -55,7 +55,7 @@ func run(out, folder string) error {
 			return fmt.Errorf("%s: %w", file, err)
 		}
 	}
-	text, err := write(&ours, &envoy)
+	text, err := renderPage(&ours, &envoy)
 	if err != nil {
 		return err
 	}
@@ -63,32 +63,32 @@ func run(out, folder string) error {
 }
 
 // write fills in the page.
-func write(ours, envoy *results) (string, error) {
-	t, err := template.New("page").Parse(page)
+func renderPage(ours, envoy *proxyResults) (string, error) {
+	t, err := template.New("page").Parse(pageTemplate)
 	if err != nil {
 		return "", err
 	}
 	var b strings.Builder
 	err = t.Execute(&b, map[string]any{
 		"Version": ours.GatewayAPIVersion, "Channel": ours.GatewayAPIChannel,
-		"Profiles": profiles(ours, envoy), "Tests": rows(ours, envoy), "Shared": shared(ours, envoy), "Unsupported": unsupported(ours),
+		"Profiles": profileRows(ours, envoy), "Tests": testRows(ours, envoy), "Shared": sharedFailures(ours, envoy), "Unsupported": unsupportedFeatures(ours),
 	})
 	return b.String(), err
 }
 
 // profiles are the rows of the first table: a profile, and how many tests each proxy passes.
-func profiles(ours, envoy *results) (rows []string) {
+func profileRows(ours, envoy *proxyResults) (rows []string) {
 	for _, p := range ours.ProfileReports {
 		row := p.Name
-		for _, r := range []*results{ours, envoy} {
+		for _, r := range []*proxyResults{ours, envoy} {
 			at := slices.IndexFunc(r.ProfileReports, func(q confv1.ProfileReport) bool { return q.Name == p.Name })
 			if at < 0 {
 				row += " | not run | not run"
 				continue
 			}
-			row += " | " + count(&r.ProfileReports[at].Core)
+			row += " | " + formatPassCount(&r.ProfileReports[at].Core)
 			if extended := r.ProfileReports[at].Extended; extended != nil {
-				row += " | " + count(&extended.Status)
+				row += " | " + formatPassCount(&extended.Status)
 			} else {
 				row += " | none"
 			}
@@ -99,15 +99,15 @@ func profiles(ours, envoy *results) (rows []string) {
 	return rows
 }
 
-func count(s *confv1.Status) string {
+func formatPassCount(s *confv1.Status) string {
 	return fmt.Sprintf("%d of %d", s.Passed, s.Passed+s.Failed+s.Skipped)
 }
 
 // rows are those of the second table: a test, what it is about, and what becomes of it with each proxy.
-func rows(ours, envoy *results) (rows []string) {
+func testRows(ours, envoy *proxyResults) (rows []string) {
 	for _, t := range meshtests.MeshConformanceTests {
-		if outcome, ok := ours.tests[t.ShortName]; ok {
-			rows = append(rows, strings.Join([]string{t.ShortName, strings.TrimSuffix(t.Description, "."), outcome, cmp.Or(envoy.tests[t.ShortName], "not run")}, " | "))
+		if outcome, ok := ours.outcomes[t.ShortName]; ok {
+			rows = append(rows, strings.Join([]string{t.ShortName, strings.TrimSuffix(t.Description, "."), outcome, cmp.Or(envoy.outcomes[t.ShortName], "not run")}, " | "))
 		}
 	}
 	slices.Sort(rows)
@@ -115,9 +115,9 @@ func rows(ours, envoy *results) (rows []string) {
 }
 
 // shared are the tests that both proxies fail.
-func shared(ours, envoy *results) (tests []string) {
-	for test, outcome := range ours.tests {
-		if outcome == "fails" && envoy.tests[test] == "fails" {
+func sharedFailures(ours, envoy *proxyResults) (tests []string) {
+	for test, outcome := range ours.outcomes {
+		if outcome == "fails" && envoy.outcomes[test] == "fails" {
 			tests = append(tests, test)
 		}
 	}
@@ -126,7 +126,7 @@ func shared(ours, envoy *results) (tests []string) {
 }
 
 // unsupported are the features that Istio does not claim for ambient mode.
-func unsupported(r *results) (names []string) {
+func unsupportedFeatures(r *proxyResults) (names []string) {
 	for _, p := range r.ProfileReports {
 		if p.Extended != nil {
 			names = append(names, p.Extended.UnsupportedFeatures...)

@@ -7,16 +7,16 @@ import (
 	confv1 "sigs.k8s.io/gateway-api/conformance/apis/v1"
 )
 
-func TestWrite(t *testing.T) {
+func TestRenderPage(t *testing.T) {
 	report := func(passed, failed uint32) confv1.ConformanceReport {
 		return confv1.ConformanceReport{GatewayAPIVersion: "v1.6.1", ProfileReports: []confv1.ProfileReport{{
 			Name: "MESH-HTTP", Core: confv1.Status{Statistics: confv1.Statistics{Passed: passed, Failed: failed}},
 			Extended: &confv1.ExtendedStatus{UnsupportedFeatures: []string{"MeshConsumerRoute"}},
 		}}}
 	}
-	ours := &results{report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"}}
-	envoy := &results{report(2, 1), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails"}}
-	page, err := write(ours, envoy)
+	ours := &proxyResults{report(1, 2), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails", "MeshFrontend": "fails"}}
+	envoy := &proxyResults{report(2, 1), map[string]string{"MeshBasic": "passes", "MeshPorts": "fails"}}
+	page, err := renderPage(ours, envoy)
 	if err != nil {
 		t.Fatal(err)
 	}

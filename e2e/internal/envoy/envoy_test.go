@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
-const hello = `{"static_resources": {"listeners": [{
+const helloBootstrap = `{"static_resources": {"listeners": [{
 	"name": "hello",
 	"address": {"socket_address": {"address": "127.0.0.1", "port_value": 0}},
 	"filter_chains": [{"filters": [{
@@ -31,7 +31,7 @@ const hello = `{"static_resources": {"listeners": [{
 func TestStartServesAndStops(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(hello)})
+	p, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(helloBootstrap)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,10 +61,10 @@ func TestStartServesAndStops(t *testing.T) {
 	}
 }
 
-func TestBadBootstrapIsReportedWithEnvoysReason(t *testing.T) {
+func TestStartReportsInvalidBootstrap(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	_, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(strings.Replace(hello, `"status": 200`, `"no_such_field": 200`, 1))})
+	_, err := envoy.Start(ctx, envoy.Config{Bootstrap: []byte(strings.Replace(helloBootstrap, `"status": 200`, `"no_such_field": 200`, 1))})
 	if err == nil || !strings.Contains(err.Error(), "no_such_field") {
 		t.Errorf("error %v; want one that names no_such_field", err)
 	}

@@ -34,19 +34,19 @@ type Config struct {
 	// Dir is where the bootstrap and the log are written; "": a temporary directory that Stop removes.
 	Dir string
 	// Run starts the command; nil: (*exec.Cmd).Start. It is the place to choose processors.
-	Run func(*exec.Cmd) error
+	StartCommand func(*exec.Cmd) error
 	// ReadyTimeout is how long Envoy may take until it is ready; 0: 60 s, which 10,000 clusters need on a slow machine.
 	ReadyTimeout time.Duration
 }
 
 // Process is a running Envoy. Its methods may be called from any goroutine.
 type Process struct {
-	cmd     *exec.Cmd
-	dir     string
-	ownsDir bool
-	admin   string
-	exited  chan struct{} // closed when the process has ended
-	err     error         // of Wait; read it after exited
+	cmd       *exec.Cmd
+	dir       string
+	ownsDir   bool
+	adminAddr string
+	exited    chan struct{} // closed when the process has ended
+	waitErr   error         // of Wait; read it after exited
 }
 
 // Start runs an Envoy and returns when it is ready: its clusters and listeners are in force. The error of one that ends before
@@ -81,7 +81,7 @@ func Start(ctx context.Context, c Config) (*Process, error) {
 }
 
 func (p *Process) start(c Config) error {
-	bootstrap, err := complete(c)
+	bootstrap, err := completeBootstrap(c)
 	if err != nil {
 		return err
 	}
@@ -103,7 +103,7 @@ func (p *Process) start(c Config) error {
 	p.cmd.Stdout, p.cmd.Stderr = log, log
 	// An Envoy does not outlive a test that was killed.
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	run := c.Run
+	run := c.StartCommand
 	if run == nil {
 		run = (*exec.Cmd).Start
 	}
@@ -111,14 +111,14 @@ func (p *Process) start(c Config) error {
 		return fmt.Errorf("envoy: %w", err)
 	}
 	go func() {
-		p.err = p.cmd.Wait()
+		p.waitErr = p.cmd.Wait()
 		close(p.exited)
 	}()
 	return nil
 }
 
 // complete adds an admin port to a bootstrap that has none, and the runtime settings.
-func complete(c Config) ([]byte, error) {
+func completeBootstrap(c Config) ([]byte, error) {
 	var b map[string]any
 	if err := json.Unmarshal(c.Bootstrap, &b); err != nil {
 		return nil, fmt.Errorf("envoy: the bootstrap is not a JSON object: %w", err)
@@ -135,14 +135,14 @@ func complete(c Config) ([]byte, error) {
 func (p *Process) awaitReady(ctx context.Context) error {
 	for {
 		if text, err := os.ReadFile(p.adminFile()); err == nil && len(text) > 0 {
-			p.admin = strings.TrimSpace(string(text))
+			p.adminAddr = strings.TrimSpace(string(text))
 			if body, err := p.Admin(ctx, "GET", "/ready"); err == nil && strings.TrimSpace(string(body)) == "LIVE" {
 				return nil
 			}
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %w", cmpErr(p.err))
+			return fmt.Errorf("it has ended: %w", exitError(p.waitErr))
 		case <-ctx.Done():
 			return fmt.Errorf("it is not ready: %w", context.Cause(ctx))
 		case <-time.After(20 * time.Millisecond):
@@ -150,7 +150,7 @@ func (p *Process) awaitReady(ctx context.Context) error {
 	}
 }
 
-func cmpErr(err error) error {
+func exitError(err error) error {
 	if err == nil {
 		return errors.New("exit status 0")
 	}
@@ -159,7 +159,7 @@ func cmpErr(err error) error {
 
 // Admin asks the admin port, e.g. GET /stats, and returns the body of a 200.
 func (p *Process) Admin(ctx context.Context, method, path string) ([]byte, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.admin+path, nil)
+	req, err := http.NewRequestWithContext(ctx, method, "http://"+p.adminAddr+path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -207,7 +207,7 @@ func (p *Process) ListenerAddress(ctx context.Context, name string) (string, err
 }
 
 // AdminAddress is the admin port's host:port.
-func (p *Process) AdminAddress() string { return p.admin }
+func (p *Process) AdminAddress() string { return p.adminAddr }
 
 // PID of the process.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
@@ -230,7 +230,7 @@ func (p *Process) Stop() error {
 	var err error
 	select {
 	case <-p.exited:
-		err = fmt.Errorf("envoy had ended: %w\n%s", cmpErr(p.err), p.logTail(4096))
+		err = fmt.Errorf("envoy had ended: %w\n%s", exitError(p.waitErr), p.logTail(4096))
 	default:
 		_ = p.cmd.Process.Signal(syscall.SIGTERM) // fails if it has just ended
 		select {

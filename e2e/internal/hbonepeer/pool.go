@@ -19,7 +19,7 @@ type Pool struct {
 func (p *Pool) Connect(authority string, fields ...[2]string) (*Stream, error) {
 	s, err := p.open(authority, fields)
 	if err == nil {
-		err = s.Answered()
+		err = s.AwaitResponse()
 	}
 	if err != nil {
 		return nil, err
@@ -39,11 +39,11 @@ func (p *Pool) open(authority string, fields [][2]string) (*Stream, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := Client(nc)
+	c, err := NewClientConn(nc)
 	if err != nil {
 		return nil, err
 	}
-	p.conns = append(slices.DeleteFunc(p.conns, (*Conn).ended), c)
+	p.conns = append(slices.DeleteFunc(p.conns, (*Conn).isClosed), c)
 	return c.Open(authority, fields...)
 }
 

@@ -16,19 +16,19 @@ import (
 
 // Stream is a tunnel. One goroutine may read while another writes.
 type Stream struct {
-	c  *Conn
-	id uint32
+	conn *Conn
+	id   uint32
 
 	// Conn.mu guards these.
-	ready  sync.Cond // something has come
-	status string
-	fields []hpack.HeaderField // beside it
-	bytes  bytes.Buffer
-	ended  bool // by the other side
-	closed bool // by this one
-	err    error
-	in     credit
-	window int64
+	ready           sync.Cond // something has come
+	status          string
+	responseHeaders []hpack.HeaderField // beside it
+	recvBuf         bytes.Buffer
+	remoteClosed    bool // by the other side
+	localClosed     bool // by this one
+	err             error
+	recvWindow      receiveWindow
+	sendWindow      int64
 }
 
 // ResetError is a tunnel that the other side has reset.
@@ -37,11 +37,11 @@ type ResetError struct{ Code http2.ErrCode }
 func (e *ResetError) Error() string { return "reset by the other side: " + e.Code.String() }
 
 // ErrFull is what Connect says when the connection has as many tunnels as a ztunnel opens on one, or takes no more.
-var ErrFull = errors.New("peer: the connection takes no more tunnels")
+var ErrConnFull = errors.New("peer: the connection takes no more tunnels")
 
 // stream adds one. Callers hold mu.
-func (c *Conn) stream(id uint32) *Stream {
-	s := &Stream{c: c, id: id, in: credit{window: StreamWindow}, window: c.initial}
+func (c *Conn) newStream(id uint32) *Stream {
+	s := &Stream{conn: c, id: id, recvWindow: receiveWindow{available: StreamWindow}, sendWindow: c.initialSendWindow}
 	s.ready.L = &c.mu
 	c.streams[id] = s
 	return s
@@ -53,57 +53,57 @@ type StatusError int
 func (e StatusError) Error() string { return fmt.Sprintf("CONNECT was answered with %d", int(e)) }
 
 // Connect opens a tunnel and waits for its answer, however long that takes.
-func (c *Conn) Connect(authority string, fields ...[2]string) (*Stream, error) {
-	s, err := c.Open(authority, fields...)
+func (c *Conn) Connect(authority string, headers ...[2]string) (*Stream, error) {
+	s, err := c.Open(authority, headers...)
 	if err != nil {
 		return nil, err
 	}
-	return s, s.Answered()
+	return s, s.AwaitResponse()
 }
 
 // Open asks for a tunnel.
-func (c *Conn) Open(authority string, fields ...[2]string) (*Stream, error) {
+func (c *Conn) Open(authority string, headers ...[2]string) (*Stream, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
 	case c.err != nil:
 		return nil, c.err
-	case c.away || len(c.streams) >= MaxTunnels:
-		return nil, ErrFull
+	case c.goAwayReceived || len(c.streams) >= MaxTunnels:
+		return nil, ErrConnFull
 	}
-	s := c.stream(c.next)
-	c.next += 2
-	c.block.Reset()
-	for _, f := range append([][2]string{{":method", "CONNECT"}, {":authority", authority}}, fields...) {
-		_ = c.enc.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}) // into memory
+	s := c.newStream(c.nextStreamID)
+	c.nextStreamID += 2
+	c.headerBlock.Reset()
+	for _, f := range append([][2]string{{":method", "CONNECT"}, {":authority", authority}}, headers...) {
+		_ = c.hpackEncoder.WriteField(hpack.HeaderField{Name: f[0], Value: f[1]}) // into memory
 	}
-	from := len(c.out)
-	if err := c.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.block.Bytes(), EndHeaders: true}); err != nil {
+	from := len(c.outBuf)
+	if err := c.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: c.headerBlock.Bytes(), EndHeaders: true}); err != nil {
 		return nil, err
 	}
-	if c.Busy > 0 {
-		if len(c.heads) == 0 {
-			time.AfterFunc(c.Busy, c.sendHeads)
+	if c.HeadersDelay > 0 {
+		if len(c.delayedHeaders) == 0 {
+			time.AfterFunc(c.HeadersDelay, c.flushDelayedHeaders)
 		}
-		c.heads = append(c.heads, c.out[from:]...)
-		c.out = c.out[:from]
+		c.delayedHeaders = append(c.delayedHeaders, c.outBuf[from:]...)
+		c.outBuf = c.outBuf[:from]
 	}
 	return s, nil
 }
 
 // sendHeads puts the heads that Busy has held up into the output.
-func (c *Conn) sendHeads() {
+func (c *Conn) flushDelayedHeaders() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.out = append(c.out, c.heads...)
-	c.heads = nil
+	c.outBuf = append(c.outBuf, c.delayedHeaders...)
+	c.delayedHeaders = nil
 	c.changed.Broadcast()
 }
 
 // Answered waits for the answer to an opened tunnel: a [StatusError] if it is none.
-func (s *Stream) Answered() error {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+func (s *Stream) AwaitResponse() error {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
 	for s.status == "" && s.err == nil {
 		s.ready.Wait()
 	}
@@ -111,15 +111,15 @@ func (s *Stream) Answered() error {
 		return fmt.Errorf("CONNECT: %w", s.err)
 	}
 	if status, err := strconv.Atoi(s.status); err != nil || status != http.StatusOK {
-		s.reset(http2.ErrCodeCancel)
+		s.resetLocked(http2.ErrCodeCancel)
 		return StatusError(status)
 	}
 	return nil
 }
 
 // Field returns a field of the answer; "": it has none of that name. It is for tunnels that are [Stream.Answered].
-func (s *Stream) Field(name string) string {
-	for _, f := range s.fields {
+func (s *Stream) ResponseHeader(name string) string {
+	for _, f := range s.responseHeaders {
 		if f.Name == name {
 			return f.Value
 		}
@@ -128,74 +128,74 @@ func (s *Stream) Field(name string) string {
 }
 
 // Answer answers a pod's tunnel. Any status but 200 ends it.
-func (s *Stream) Answer(status int) error {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
+func (s *Stream) Respond(status int) error {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
 	if s.err != nil {
 		return s.err
 	}
-	s.c.block.Reset()
-	_ = s.c.enc.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)}) // into memory
-	err := s.c.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: s.c.block.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK})
+	s.conn.headerBlock.Reset()
+	_ = s.conn.hpackEncoder.WriteField(hpack.HeaderField{Name: ":status", Value: strconv.Itoa(status)}) // into memory
+	err := s.conn.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: s.id, BlockFragment: s.conn.headerBlock.Bytes(), EndHeaders: true, EndStream: status != http.StatusOK})
 	if status != http.StatusOK {
-		s.closed = true
-		s.reset(http2.ErrCodeNo)
+		s.localClosed = true
+		s.resetLocked(http2.ErrCodeNo)
 	}
 	return err
 }
 
 // Ended tells whether the other side has ended its direction.
-func (s *Stream) Ended() bool {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	return s.ended
+func (s *Stream) RemoteClosed() bool {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	return s.remoteClosed
 }
 
 // Unread is how many bytes have come that nobody has read.
 func (s *Stream) Unread() int {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	return s.bytes.Len()
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	return s.recvBuf.Len()
 }
 
 // Read implements io.Reader. What it takes is what the other side gets credit for.
 func (s *Stream) Read(p []byte) (int, error) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	for s.bytes.Len() == 0 {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	for s.recvBuf.Len() == 0 {
 		switch {
-		case s.ended:
+		case s.remoteClosed:
 			return 0, io.EOF
 		case s.err != nil:
 			return 0, s.err
 		}
 		s.ready.Wait()
 	}
-	n, _ := s.bytes.Read(p)
-	return n, s.c.took(s, int64(n))
+	n, _ := s.recvBuf.Read(p)
+	return n, s.conn.returnCredit(s, int64(n))
 }
 
 // Write implements io.Writer.
 func (s *Stream) Write(p []byte) (n int, err error) {
-	c := s.c
+	c := s.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for n < len(p) {
-		for s.err == nil && !s.closed && (s.window <= 0 || c.window <= 0 || len(c.out) >= outputLimit) {
+		for s.err == nil && !s.localClosed && (s.sendWindow <= 0 || c.sendWindow <= 0 || len(c.outBuf) >= outputLimit) {
 			c.changed.Wait()
 		}
 		switch {
 		case s.err != nil:
 			return n, s.err
-		case s.closed:
+		case s.localClosed:
 			return n, io.ErrClosedPipe
 		}
-		k := min(int64(len(p)-n), s.window, c.window, int64(c.frame))
-		if err := c.fr.WriteData(s.id, false, p[n:n+int(k)]); err != nil {
+		k := min(int64(len(p)-n), s.sendWindow, c.sendWindow, int64(c.peerMaxFrameSize))
+		if err := c.framer.WriteData(s.id, false, p[n:n+int(k)]); err != nil {
 			return n, err
 		}
-		s.window -= k
-		c.window -= k
+		s.sendWindow -= k
+		c.sendWindow -= k
 		n += int(k)
 	}
 	return n, nil
@@ -203,51 +203,51 @@ func (s *Stream) Write(p []byte) (n int, err error) {
 
 // CloseWrite ends this side.
 func (s *Stream) CloseWrite() error {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	if s.err != nil || s.closed {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	if s.err != nil || s.localClosed {
 		return s.err
 	}
-	s.closed = true
-	if s.ended {
-		delete(s.c.streams, s.id)
+	s.localClosed = true
+	if s.remoteClosed {
+		delete(s.conn.streams, s.id)
 	}
-	return s.c.fr.WriteData(s.id, true, nil)
+	return s.conn.framer.WriteData(s.id, true, nil)
 }
 
 // Reset gives the tunnel up.
 func (s *Stream) Reset(code http2.ErrCode) {
-	s.c.mu.Lock()
-	defer s.c.mu.Unlock()
-	s.reset(code)
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	s.resetLocked(code)
 }
 
 // reset also gives up what has come and is not read: as far as the connection is concerned, it is.
-func (s *Stream) reset(code http2.ErrCode) {
-	if s.c.streams[s.id] != nil {
-		_ = s.c.fr.WriteRSTStream(s.id, code) // into memory
-		s.gone(fmt.Errorf("reset by this side: %v", code))
+func (s *Stream) resetLocked(code http2.ErrCode) {
+	if s.conn.streams[s.id] != nil {
+		_ = s.conn.framer.WriteRSTStream(s.id, code) // into memory
+		s.abortLocked(fmt.Errorf("reset by this side: %v", code))
 	}
-	if n := s.bytes.Len(); n > 0 {
-		s.bytes.Reset()
-		_ = s.c.took(nil, int64(n)) // into memory
+	if n := s.recvBuf.Len(); n > 0 {
+		s.recvBuf.Reset()
+		_ = s.conn.returnCredit(nil, int64(n)) // into memory
 	}
 }
 
 // gone ends a tunnel in both directions. What has come before can still be read, as with Rust's h2.
-func (s *Stream) gone(err error) {
-	if s.err == nil && (!s.ended || !s.closed) {
+func (s *Stream) abortLocked(err error) {
+	if s.err == nil && (!s.remoteClosed || !s.localClosed) {
 		s.err = err
 	}
-	delete(s.c.streams, s.id)
+	delete(s.conn.streams, s.id)
 	s.ready.Broadcast()
-	s.c.changed.Broadcast()
+	s.conn.changed.Broadcast()
 }
 
 // end notes the end of the other side. Callers hold mu.
-func (s *Stream) end() {
-	s.ended = true
-	if s.closed {
-		delete(s.c.streams, s.id) // makes room for another tunnel
+func (s *Stream) markRemoteClosed() {
+	s.remoteClosed = true
+	if s.localClosed {
+		delete(s.conn.streams, s.id) // makes room for another tunnel
 	}
 }

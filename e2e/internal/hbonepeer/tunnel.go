@@ -14,7 +14,7 @@ type Tunnel struct{ *Stream }
 
 // Close ends a stream that the other side has ended, and resets any other.
 func (t Tunnel) Close() error {
-	if t.Ended() {
+	if t.RemoteClosed() {
 		return t.CloseWrite()
 	}
 	t.Reset(http2.ErrCodeCancel)
@@ -43,7 +43,7 @@ func (t Tunnel) SetWriteDeadline(time.Time) error { return nil }
 
 // HTTP returns a client whose connections are made by connect, whatever host a URL names. With h2 they speak HTTP/2 by prior knowledge. It follows no redirects. The
 // caller closes the idle connections.
-func HTTP(connect func(context.Context) (net.Conn, error), h2 bool) *http.Client {
+func NewHTTPClient(connect func(context.Context) (net.Conn, error), h2 bool) *http.Client {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(!h2)
 	protocols.SetUnencryptedHTTP2(h2)

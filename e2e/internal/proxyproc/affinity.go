@@ -12,7 +12,7 @@ import (
 )
 
 // StartOn starts a command whose threads may run on the given processors only; none: on any that this process may.
-func StartOn(cpus []int, cmd *exec.Cmd) error {
+func StartOnCPUs(cpus []int, cmd *exec.Cmd) error {
 	if len(cpus) == 0 {
 		return cmd.Start()
 	}
@@ -31,7 +31,7 @@ func StartOn(cpus []int, cmd *exec.Cmd) error {
 }
 
 // StayOn binds this process, with the threads that it has and will have, to processors, and makes Go use as many threads.
-func StayOn(cpus []int) error {
+func PinToCPUs(cpus []int) error {
 	set := cpuSet(cpus)
 	err := eachThread(func(tid int) error { return unix.SchedSetaffinity(tid, &set) })
 	if err != nil {
@@ -43,9 +43,9 @@ func StayOn(cpus []int) error {
 
 // Prefer gives this process precedence over others on its processors, or takes it back. Only root can do that; others get
 // fs.ErrPermission.
-func Prefer(yes bool) error {
+func SetHighPriority(high bool) error {
 	nice := 0
-	if yes {
+	if high {
 		nice = -15
 	}
 	return eachThread(func(tid int) error { return unix.Setpriority(unix.PRIO_PROCESS, tid, nice) })

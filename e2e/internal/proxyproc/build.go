@@ -11,7 +11,7 @@ import (
 )
 
 // Root is the directory of this project's main module: the parent of the module that holds this package.
-func Root(ctx context.Context) (string, error) {
+func ModuleRoot(ctx context.Context) (string, error) {
 	out, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()
 	if err != nil {
 		return "", fmt.Errorf("go env GOMOD: %w", err)
@@ -38,11 +38,11 @@ func Build(ctx context.Context, dir, pkg, binary string) error {
 
 // Built is the waypoint's binary: the one that the environment variable WAYPOINT_BINARY names, as ENVOY_BINARY names an Envoy, or else one that
 // is compiled into dir. Linking it takes seconds, and many tests need it.
-func Built(ctx context.Context, dir string) (string, error) {
+func WaypointBinary(ctx context.Context, dir string) (string, error) {
 	if path := os.Getenv("WAYPOINT_BINARY"); path != "" {
 		return path, nil
 	}
-	root, err := Root(ctx)
+	root, err := ModuleRoot(ctx)
 	if err != nil {
 		return "", err
 	}

@@ -27,14 +27,14 @@ func NetHTTP(binary string) Subject {
 			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
 			"-protocol", map[testmesh.Port]string{testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp"}[c.Port],
 		}
-		if c.Policy.Principal {
+		if c.Policy.MatchPrincipal {
 			args = append(args, "-principal", testmesh.ClientSPIFFE)
 		}
 		return p, p.start(ctx, s, exec.Command(binary, args...), func(ctx context.Context) error { //nolint:gosec,noctx // our own; Stop ends it
-			return dialable(ctx, c.Address())
+			return probeTCP(ctx, c.Address())
 		})
 	}
-	return Subject{Name: "nethttp", Start: start, Cannot: func(s Setup) string {
+	return Subject{Name: "nethttp", Start: start, CheckSetup: func(s Setup) string {
 		switch {
 		case s.Config.Policy.Count > 1:
 			return "it knows one policy only"
@@ -45,7 +45,7 @@ func NetHTTP(binary string) Subject {
 	}}
 }
 
-func dialable(ctx context.Context, addr string) error {
+func probeTCP(ctx context.Context, addr string) error {
 	var d net.Dialer
 	c, err := d.DialContext(ctx, "tcp", addr)
 	if err == nil {

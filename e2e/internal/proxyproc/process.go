@@ -13,13 +13,13 @@ import (
 
 // process is a subject that we build ourselves, in a directory of its own.
 type process struct {
-	name   string
-	dir    string
-	cmd    *exec.Cmd
-	exited chan struct{}
-	err    error
-	asked  bool // to end
-	onStop func()
+	name          string
+	dir           string
+	cmd           *exec.Cmd
+	exited        chan struct{}
+	exitErr       error
+	exitRequested bool // to end
+	onStop        func()
 }
 
 // newProcess makes the directory and puts the files in it, by name.
@@ -50,15 +50,15 @@ func (p *process) start(ctx context.Context, s Setup, cmd *exec.Cmd, ready func(
 	p.cmd = cmd
 	cmd.Dir, cmd.Stdout, cmd.Stderr = p.dir, log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} // it does not outlive a run that was killed
-	if err := s.run(cmd); err != nil {
+	if err := s.startCommand(cmd); err != nil {
 		p.removeDir()
 		return fmt.Errorf("%s: %w", p.name, err)
 	}
 	go func() {
-		p.err = cmd.Wait()
+		p.exitErr = cmd.Wait()
 		close(p.exited)
 	}()
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, startupTimeout)
 	defer cancel()
 	if err := p.awaitReady(ctx, ready); err != nil {
 		err = fmt.Errorf("%s: %w\n%s", p.name, err, p.Log())
@@ -76,7 +76,7 @@ func (p *process) awaitReady(ctx context.Context, ready func(context.Context) er
 		}
 		select {
 		case <-p.exited:
-			return fmt.Errorf("it has ended: %w", endError(p.err))
+			return fmt.Errorf("it has ended: %w", exitError(p.exitErr))
 		case <-ctx.Done():
 			return fmt.Errorf("it is not ready: %w", err)
 		case <-time.After(20 * time.Millisecond):
@@ -84,7 +84,7 @@ func (p *process) awaitReady(ctx context.Context, ready func(context.Context) er
 	}
 }
 
-func endError(err error) error {
+func exitError(err error) error {
 	if err == nil {
 		return errors.New("exit status 0")
 	}
@@ -106,13 +106,13 @@ func (p *process) Log() string {
 
 // End implements [Ender] by SIGTERM.
 func (p *process) End(ctx context.Context) error {
-	p.asked = true
+	p.exitRequested = true
 	if err := p.cmd.Process.Signal(syscall.SIGTERM); err != nil {
 		return fmt.Errorf("%s: %w", p.name, err)
 	}
 	select {
 	case <-p.exited:
-		return p.err
+		return p.exitErr
 	case <-ctx.Done():
 		return fmt.Errorf("%s does not end: %w", p.name, ctx.Err())
 	}
@@ -123,10 +123,10 @@ func (p *process) Stop() error {
 	var err error
 	select {
 	case <-p.exited:
-		if p.asked {
+		if p.exitRequested {
 			break
 		}
-		err = fmt.Errorf("%s had ended: %w\n%s", p.name, endError(p.err), p.Log())
+		err = fmt.Errorf("%s had ended: %w\n%s", p.name, exitError(p.exitErr), p.Log())
 	default:
 	}
 	p.kill()

@@ -13,32 +13,32 @@ import (
 
 // Setup is what a proxy needs.
 type Setup struct {
-	Config   testmesh.Config
-	Identity *testmesh.Identity // of the waypoint; nil: it asks the CA at CA, as in a cluster
-	CA       string
-	RootPEM  []byte
-	Client   netip.Addr // the address that the load comes from
-	CPUs     []int      // processors of the proxy; empty: all
-	LogLevel string     // of the proxy's own words; "": warnings
+	Config     testmesh.Config
+	Identity   *testmesh.Identity // of the waypoint; nil: it asks the CA at CA, as in a cluster
+	CAAddress  string
+	RootPEM    []byte
+	ClientAddr netip.Addr // the address that the load comes from
+	CPUs       []int      // processors of the proxy; empty: all
+	LogLevel   string     // of the proxy's own words; "": warnings
 	// Stdout takes the proxy's standard output, where access logs go; nil: it goes to Log with the rest.
 	Stdout *os.File
 	Env    []string // more of the waypoint's environment
 	// Control is a control plane that is there already, and stays; nil: the proxy gets what Config says, as its kind gets it.
-	Control *testmesh.ControlPlane
+	ControlPlane *testmesh.ControlPlane
 	// Discovery is where the waypoint finds Control, if something is between them; "": at its own address.
-	Discovery string
+	DiscoveryAddress string
 }
 
 // run starts a command on the proxy's processors.
-func (s Setup) run(cmd *exec.Cmd) error {
+func (s Setup) startCommand(cmd *exec.Cmd) error {
 	if s.Stdout != nil {
 		cmd.Stdout = s.Stdout
 	}
-	return StartOn(s.CPUs, cmd)
+	return StartOnCPUs(s.CPUs, cmd)
 }
 
 // workers is how many threads the proxy shall use.
-func (s Setup) workers() int { return max(len(s.CPUs), 1) }
+func (s Setup) workerCount() int { return max(len(s.CPUs), 1) }
 
 // Proxy is a running subject.
 type Proxy interface {
@@ -52,7 +52,7 @@ type Proxy interface {
 }
 
 // Ender is a subject that can be asked to end.
-type Ender interface {
+type Terminator interface {
 	// End asks as Kubernetes does and waits until the process has ended; an error if not in order. Stop is still to be called.
 	End(ctx context.Context) error
 }
@@ -64,13 +64,13 @@ type Profiler interface {
 }
 
 // Allocator is a subject that counts what it allocates on its heap.
-type Allocator interface {
+type AllocationCounter interface {
 	// Allocations is how many there were since the start. Asking makes some thousands more.
 	Allocations() (uint64, error)
 }
 
 // User is a subject that says what memory it uses.
-type User interface {
+type MemoryReporter interface {
 	// InUse is what its heap holds, garbage not counted, and its stacks, in bytes.
 	InUse() (int64, error)
 }
@@ -80,42 +80,42 @@ type Subject struct {
 	Name  string
 	Start func(context.Context, Setup) (Proxy, error)
 	// Discovers tells that it can be given a control plane, and Vanilla that it knows no extension of Istio's.
-	Discovers, Vanilla bool
+	SupportsXDS, IsStockEnvoy bool
 	// Cannot says why a set-up is beyond the subject; "": it is not. nil: none is.
-	Cannot func(Setup) string
+	CheckSetup func(Setup) string
 }
 
 // Lacks is Cannot where there is one.
-func (s Subject) Lacks(setup Setup) string {
-	if s.Cannot == nil {
+func (s Subject) UnsupportedReason(setup Setup) string {
+	if s.CheckSetup == nil {
 		return ""
 	}
-	return s.Cannot(setup)
+	return s.CheckSetup(setup)
 }
 
 // Envoy is the stock Envoy. binary "": what envoy.Binary returns.
 func Envoy(binary string) Subject {
-	return Subject{Name: "envoy", Discovers: true, Vanilla: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
+	return Subject{Name: "envoy", SupportsXDS: true, IsStockEnvoy: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
 		bootstrap, err := envoyBootstrap(s)
 		if err != nil {
 			return nil, err
 		}
 		return envoy.Start(ctx, envoy.Config{
-			Bootstrap: bootstrap, Binary: binary, Concurrency: s.workers(), LogLevel: s.LogLevel, Run: s.run, ReadyTimeout: patience,
+			Bootstrap: bootstrap, Binary: binary, Concurrency: s.workerCount(), LogLevel: s.LogLevel, StartCommand: s.startCommand, ReadyTimeout: startupTimeout,
 		})
 	}}
 }
 
 // patience is how long a proxy may take until it is ready: 10,000 services take Envoy half a minute on a slow machine.
-const patience = 3 * time.Minute
+const startupTimeout = 3 * time.Minute
 
 func envoyBootstrap(s Setup) ([]byte, error) {
-	if s.Control != nil {
-		return testmesh.EnvoyADS(s.Control.Address(), s.Identity)
+	if s.ControlPlane != nil {
+		return testmesh.EnvoyADSBootstrap(s.ControlPlane.Address(), s.Identity)
 	}
 	r, err := s.Config.Resources()
 	if err != nil {
 		return nil, err
 	}
-	return testmesh.Envoy(r, s.Identity)
+	return testmesh.EnvoyBootstrap(r, s.Identity)
 }

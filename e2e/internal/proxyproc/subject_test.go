@@ -21,85 +21,85 @@ import (
 
 // Every subject must answer in the same way before it is worth measuring: what policy lets pass with 200, the rest with 403 in
 // Envoy's words, a large body whole, and the same in HTTP/2 and without HTTP.
-func TestEnvoyAnswers(t *testing.T) { answersAll(t, proxyproc.Envoy("")) }
+func TestEnvoyResponses(t *testing.T) { checkAllProtocols(t, proxyproc.Envoy("")) }
 
-func TestNetHTTPAnswers(t *testing.T) {
-	root, err := proxyproc.Root(t.Context())
+func TestNetHTTPResponses(t *testing.T) {
+	root, err := proxyproc.ModuleRoot(t.Context())
 	testutil.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "nethttp")
 	testutil.NoError(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
-	answersAll(t, proxyproc.NetHTTP(binary))
+	checkAllProtocols(t, proxyproc.NetHTTP(binary))
 }
 
-func TestWaypointAnswers(t *testing.T) {
-	binary, err := proxyproc.Built(t.Context(), t.TempDir())
+func TestWaypointResponses(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
 	testutil.NoError(t, err)
-	answersAll(t, proxyproc.Waypoint(binary))
+	checkAllProtocols(t, proxyproc.Waypoint(binary))
 }
 
-func answersAll(t *testing.T, s proxyproc.Subject) {
-	for name, policy := range map[string]testmesh.Policy{"method": {}, "principal": {Principal: true}, "hundred": {Count: 100, Principal: true}} {
-		t.Run(name, func(t *testing.T) { answers(t, s, policy) })
+func checkAllProtocols(t *testing.T, s proxyproc.Subject) {
+	for name, policy := range map[string]testmesh.Policy{"method": {}, "principal": {MatchPrincipal: true}, "hundred": {Count: 100, MatchPrincipal: true}} {
+		t.Run(name, func(t *testing.T) { checkHTTP1(t, s, policy) })
 	}
 	t.Run("uploads", func(t *testing.T) {
-		p := run(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
+		p := startProxy(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
 		target := p.target(p.client)
-		p.exchange(target, target.Upload(0), target.RefusedGet("/"), target.Upload(3_000_000), target.Upload(1))
-		p.reached(3)
+		p.sendHTTP1(target, target.Upload(0), target.DeniedGet("/"), target.Upload(3_000_000), target.Upload(1))
+		p.checkBackendRequests(3)
 	})
 	t.Run("http2", func(t *testing.T) {
-		p := run(t, s, testmesh.Config{Port: testmesh.HTTP2})
+		p := startProxy(t, s, testmesh.Config{Port: testmesh.HTTP2})
 		target := p.target(p.client)
 		get := target.HTTP2Get("/", backend.BodyLength)
-		p.messages(target, get, target.HTTP2Refused("POST", "/"), get)
-		p.exchange(target, target.Get("/", backend.BodyLength)) // the client has the choice
-		p.reached(3)
+		p.sendHTTP2(target, get, target.HTTP2Denied("POST", "/"), get)
+		p.sendHTTP1(target, target.Get("/", backend.BodyLength)) // the client has the choice
+		p.checkBackendRequests(3)
 	})
 	t.Run("grpc", func(t *testing.T) {
-		p := run(t, s, testmesh.Config{Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"}})
+		p := startProxy(t, s, testmesh.Config{Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"}})
 		target := p.target(p.client)
-		call := target.Unary(backend.Unary, backend.MessageSize, backend.MessageSize)
-		p.messages(target, call, target.HTTP2Refused("GET", "/"), call)
-		p.reached(2)
+		call := target.UnaryCall(backend.UnaryMethod, backend.GRPCMessageSize, backend.GRPCMessageSize)
+		p.sendHTTP2(target, call, target.HTTP2Denied("GET", "/"), call)
+		p.checkBackendRequests(2)
 	})
 	t.Run("tcp", func(t *testing.T) {
-		p := run(t, s, testmesh.Config{Port: testmesh.TCP, Policy: testmesh.Policy{Principal: true}})
+		p := startProxy(t, s, testmesh.Config{Port: testmesh.TCP, Policy: testmesh.Policy{MatchPrincipal: true}})
 		p.inTunnel(p.target(p.client), func(tunnel *load.Tunnel) error {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
 		})
-		c, err := load.Dial(context.Background(), p.target(p.stranger))
+		c, err := load.Dial(context.Background(), p.target(p.deniedClient))
 		testutil.NoError(t, err)
 		defer c.Close()
 		// Some decide before they open the tunnel, some when the first bytes have come.
-		if tunnel, err := c.Tunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
+		if tunnel, err := c.OpenTunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
 			t.Error("a stranger was served")
 		}
-		p.reached(2)
+		p.checkBackendRequests(2)
 	})
 }
 
-func answers(t *testing.T, s proxyproc.Subject, policy testmesh.Policy) {
-	p := run(t, s, testmesh.Config{Policy: policy})
+func checkHTTP1(t *testing.T, s proxyproc.Subject, policy testmesh.Policy) {
+	p := startProxy(t, s, testmesh.Config{Policy: policy})
 	target := p.target(p.client)
 	get := target.Get("/", backend.BodyLength)
-	p.exchange(target, get, get, target.Refused("/"), target.Get("/bytes/3000000", 3_000_000), get)
-	if policy.Principal {
-		refused := target.Refused("/")
-		refused.Bytes = get.Bytes
-		p.exchange(p.target(p.stranger), refused)
+	p.sendHTTP1(target, get, get, target.DeniedPost("/"), target.Get("/bytes/3000000", 3_000_000), get)
+	if policy.MatchPrincipal {
+		denied := target.DeniedPost("/")
+		denied.Raw = get.Raw
+		p.sendHTTP1(p.target(p.deniedClient), denied)
 	}
-	p.reached(4)
+	p.checkBackendRequests(4)
 }
 
 // proxy is a subject that runs, and who speaks to it.
-type proxy struct {
-	t                          *testing.T
-	config                     testmesh.Config
-	backend                    *backend.Server
-	client, stranger, waypoint *testmesh.Identity
+type testProxy struct {
+	t                              *testing.T
+	config                         testmesh.Config
+	backend                        *backend.Server
+	client, deniedClient, waypoint *testmesh.Identity
 }
 
-func run(t *testing.T, s proxyproc.Subject, config testmesh.Config) *proxy {
+func startProxy(t *testing.T, s proxyproc.Subject, config testmesh.Config) *testProxy {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	ca, err := testmesh.NewCA()
@@ -110,12 +110,12 @@ func run(t *testing.T, s proxyproc.Subject, config testmesh.Config) *proxy {
 		return id
 	}
 	config.Listen, config.VIP, config.Pod = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("127.9.0.2")
-	p := &proxy{t: t, config: config, client: issue("client"), stranger: issue("stranger"), waypoint: issue("waypoint")}
-	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080", issue("helloworld").TLS(p.waypoint.SPIFFE))
+	p := &testProxy{t: t, config: config, client: issue("client"), deniedClient: issue("stranger"), waypoint: issue("waypoint")}
+	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080", issue("helloworld").TLSConfig(p.waypoint.SPIFFE))
 	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
 	running, err := s.Start(ctx, proxyproc.Setup{
-		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, Client: netip.MustParseAddr("127.9.0.1"),
+		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, ClientAddr: netip.MustParseAddr("127.9.0.1"),
 	})
 	testutil.NoError(t, err)
 	t.Cleanup(func() {
@@ -129,41 +129,41 @@ func run(t *testing.T, s proxyproc.Subject, config testmesh.Config) *proxy {
 	return p
 }
 
-func (p *proxy) target(who *testmesh.Identity) load.Target {
+func (p *testProxy) target(id *testmesh.Identity) load.Target {
 	return load.Target{
-		Addr: p.config.Address(), TLS: who.TLS(p.waypoint.SPIFFE), Authority: p.config.Authority(), Service: "helloworld:8080",
-		Local: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
+		Addr: p.config.Address(), TLS: id.TLSConfig(p.waypoint.SPIFFE), Authority: p.config.Authority(), Host: "helloworld:8080",
+		LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
 	}
 }
 
-func (p *proxy) inTunnel(target load.Target, do func(*load.Tunnel) error) {
+func (p *testProxy) inTunnel(target load.Target, do func(*load.Tunnel) error) {
 	p.t.Helper()
 	c, err := load.Dial(context.Background(), target)
 	testutil.NoError(p.t, err)
 	defer c.Close()
-	tunnel, err := c.Tunnel()
+	tunnel, err := c.OpenTunnel()
 	testutil.NoError(p.t, err)
 	if err := do(tunnel); err != nil {
 		p.t.Error(err)
 	}
 }
 
-func (p *proxy) exchange(target load.Target, requests ...*load.Request) {
+func (p *testProxy) sendHTTP1(target load.Target, requests ...*load.Request) {
 	p.t.Helper()
 	p.inTunnel(target, func(tunnel *load.Tunnel) error {
 		for _, r := range requests {
 			if err := tunnel.Do(r); err != nil {
-				return fmt.Errorf("%.100q: %w", r.Bytes, err)
+				return fmt.Errorf("%.100q: %w", r.Raw, err)
 			}
 		}
 		return tunnel.Close()
 	})
 }
 
-func (p *proxy) messages(target load.Target, messages ...*load.Message) {
+func (p *testProxy) sendHTTP2(target load.Target, messages ...*load.HTTP2Request) {
 	p.t.Helper()
 	p.inTunnel(target, func(tunnel *load.Tunnel) error {
-		c := tunnel.HTTP2()
+		c := tunnel.StartHTTP2()
 		for _, m := range messages {
 			if err := c.Do(m); err != nil {
 				return err
@@ -174,7 +174,7 @@ func (p *proxy) messages(target load.Target, messages ...*load.Message) {
 }
 
 // reached checks how many requests came as far as the backend.
-func (p *proxy) reached(want int64) {
+func (p *testProxy) checkBackendRequests(want int64) {
 	p.t.Helper()
 	if err := p.backend.Err(); err != nil {
 		p.t.Error(err)

@@ -10,20 +10,20 @@ import (
 )
 
 // tick is the unit of CPU times in /proc. It is USER_HZ, which is 100 on every Linux that Go runs on.
-const tick = 10 * time.Millisecond
+const clockTick = 10 * time.Millisecond
 
 // CPU is the processor time, user and system, that a process has used. The kernel gives it in steps of 10 ms.
-func CPU(pid int) (time.Duration, error) {
-	return cpu(pid, 13) // utime and stime, fields 14 and 15
+func CPUTime(pid int) (time.Duration, error) {
+	return sumStatTimes(pid, 13) // utime and stime, fields 14 and 15
 }
 
 // CPUWithEnded is CPU and that of children which have ended and been waited for.
-func CPUWithEnded(pid int) (time.Duration, error) {
-	return cpu(pid, 15) // cutime and cstime too
+func CPUTimeWithChildren(pid int) (time.Duration, error) {
+	return sumStatTimes(pid, 15) // cutime and cstime too
 }
 
 // cpu adds the fields of /proc/<pid>/stat from utime on; to counts from behind the command's name.
-func cpu(pid, to int) (time.Duration, error) {
+func sumStatTimes(pid, to int) (time.Duration, error) {
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return 0, err
@@ -40,13 +40,13 @@ func cpu(pid, to int) (time.Duration, error) {
 		if err != nil {
 			return 0, fmt.Errorf("/proc/%d/stat: %w", pid, err)
 		}
-		sum += time.Duration(n) * tick
+		sum += time.Duration(n) * clockTick
 	}
 	return sum, nil
 }
 
 // Busy is the time in which any of the processors (all, if none is named) was busy, with whatever, added up.
-func Busy(cpus []int) (time.Duration, error) {
+func BusyTime(cpus []int) (time.Duration, error) {
 	text, err := os.ReadFile("/proc/stat")
 	if err != nil {
 		return 0, err
@@ -72,7 +72,7 @@ func Busy(cpus []int) (time.Duration, error) {
 			sum += n
 		}
 	}
-	return time.Duration(sum) * tick, nil
+	return time.Duration(sum) * clockTick, nil
 }
 
 // Memory of a process in bytes.
@@ -105,6 +105,6 @@ func MemoryOf(pid int) (Memory, error) {
 }
 
 // ResetPeak makes Memory.Peak begin anew.
-func ResetPeak(pid int) error {
+func ResetPeakMemory(pid int) error {
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", pid), []byte("5"), 0) // 5: the high-water mark (proc(5))
 }

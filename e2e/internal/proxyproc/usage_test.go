@@ -12,8 +12,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
-func TestCPUOfThisProcess(t *testing.T) {
-	before, err := proxyproc.CPU(os.Getpid())
+func TestCPUTimeIncreases(t *testing.T) {
+	before, err := proxyproc.CPUTime(os.Getpid())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestCPUOfThisProcess(t *testing.T) {
 		if n%1000 != 0 {
 			continue
 		}
-		now, err := proxyproc.CPU(os.Getpid())
+		now, err := proxyproc.CPUTime(os.Getpid())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func TestCPUOfThisProcess(t *testing.T) {
 	t.Error("5 s of work are not seen as 50 ms of CPU time")
 }
 
-func TestPeakRemembersWhatWasGivenBack(t *testing.T) {
+func TestMemoryOfReflectsAllocation(t *testing.T) {
 	const size = 64 << 20
 	b := make([]byte, size)
 	for i := 0; i < len(b); i += 4096 {
@@ -46,18 +46,18 @@ func TestPeakRemembersWhatWasGivenBack(t *testing.T) {
 	if b[0] != 1 || m.Peak < size || m.Resident < size || m.Anonymous < size || m.Anonymous > m.Resident || m.Resident > m.Peak {
 		t.Errorf("%+v with %d bytes in use", m, size)
 	}
-	if err := proxyproc.ResetPeak(os.Getpid()); err != nil {
+	if err := proxyproc.ResetPeakMemory(os.Getpid()); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestBusyGoesOn(t *testing.T) {
-	before, err := proxyproc.Busy(nil)
+func TestBusyTimeIncreases(t *testing.T) {
+	before, err := proxyproc.BusyTime(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); {
-		if now, err := proxyproc.Busy(nil); err != nil {
+		if now, err := proxyproc.BusyTime(nil); err != nil {
 			t.Fatal(err)
 		} else if now > before {
 			return
@@ -66,11 +66,11 @@ func TestBusyGoesOn(t *testing.T) {
 	t.Error("5 s of work leave no trace in /proc/stat")
 }
 
-func TestStartOn(t *testing.T) {
+func TestStartOnCPUs(t *testing.T) {
 	cmd := exec.Command("grep", "Cpus_allowed_list", "/proc/self/status")
 	var out strings.Builder
 	cmd.Stdout = &out
-	if err := proxyproc.StartOn([]int{0}, cmd); err != nil {
+	if err := proxyproc.StartOnCPUs([]int{0}, cmd); err != nil {
 		t.Fatal(err)
 	}
 	if err := cmd.Wait(); err != nil {
@@ -81,8 +81,8 @@ func TestStartOn(t *testing.T) {
 	}
 }
 
-func TestPrefer(t *testing.T) {
-	switch err := proxyproc.Prefer(true); {
+func TestSetHighPriority(t *testing.T) {
+	switch err := proxyproc.SetHighPriority(true); {
 	case os.Geteuid() != 0:
 		if err != nil && !errors.Is(err, fs.ErrPermission) {
 			t.Errorf("error %v; want none, or one about permission", err)
@@ -90,7 +90,7 @@ func TestPrefer(t *testing.T) {
 	case err != nil:
 		t.Error(err)
 	}
-	if err := proxyproc.Prefer(false); err != nil {
+	if err := proxyproc.SetHighPriority(false); err != nil {
 		t.Error(err)
 	}
 }

@@ -21,17 +21,17 @@ import (
 // Waypoint is this project's proxy, started as its container is: `proxy waypoint` with the environment and files of Istio's
 // template, discovery over a delta ADS stream, certificates from the mounted files of a SPIFFE provider.
 func Waypoint(binary string) Subject {
-	return Subject{Name: "waypoint", Discovers: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
-		if s.Control != nil {
-			return startWaypoint(ctx, s, binary, s.Control, nil)
+	return Subject{Name: "waypoint", SupportsXDS: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
+		if s.ControlPlane != nil {
+			return startWaypoint(ctx, s, binary, s.ControlPlane, nil)
 		}
 		r, err := s.Config.Resources()
 		if err != nil {
 			return nil, err
 		}
-		workloads := []testmesh.Workload{{Name: "helloworld-1", Address: s.Config.Pod, Account: "helloworld", Canonical: "helloworld"}}
-		if s.Client.IsValid() {
-			workloads = append(workloads, testmesh.Workload{Name: "client-1", Address: s.Client, Account: "client", Canonical: "client"})
+		workloads := []testmesh.Workload{{Name: "helloworld-1", Address: s.Config.Pod, ServiceAccount: "helloworld", CanonicalName: "helloworld"}}
+		if s.ClientAddr.IsValid() {
+			workloads = append(workloads, testmesh.Workload{Name: "client-1", Address: s.ClientAddr, ServiceAccount: "client", CanonicalName: "client"})
 		}
 		control, err := testmesh.NewControlPlane(r, workloads)
 		if err != nil {
@@ -53,7 +53,7 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 		return nil, err
 	}
 	proxyConfig, err := json.Marshal(map[string]any{
-		"discoveryAddress": cmp.Or(s.Discovery, control.Address()), "controlPlaneAuthPolicy": "NONE", "proxyAdminPort": ports[0], "statusPort": ports[1],
+		"discoveryAddress": cmp.Or(s.DiscoveryAddress, control.Address()), "controlPlaneAuthPolicy": "NONE", "proxyAdminPort": ports[0], "statusPort": ports[1],
 	})
 	if err != nil {
 		return nil, err
@@ -79,7 +79,7 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 	}
 	cmd := exec.Command(binary, "proxy", "waypoint", "--domain", "default.svc.cluster.local", //nolint:gosec,noctx // our own; Stop ends it
 		"--serviceCluster", "waypoint.default", "--proxyLogLevel", "warning", "--log_output_level", "default:"+level,
-		"--concurrency", strconv.Itoa(s.workers()))
+		"--concurrency", strconv.Itoa(s.workerCount()))
 	// Nothing of this environment may change what is measured, a GOGC above all.
 	for _, kv := range os.Environ() {
 		if !strings.HasPrefix(kv, "GO") && !strings.HasPrefix(kv, "ISTIO") {
@@ -90,17 +90,17 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 		"ISTIO_META_CLUSTER_ID=Kubernetes", "PROXY_CONFIG="+string(proxyConfig),
 		fmt.Sprint("ENVOY_STATUS_PORT=", ports[2]), fmt.Sprint("ENVOY_PROMETHEUS_PORT=", ports[3]))
 	if s.Identity == nil {
-		cmd.Env = append(cmd.Env, "CA_ADDR="+s.CA)
+		cmd.Env = append(cmd.Env, "CA_ADDR="+s.CAAddress)
 	}
 	cmd.Env = append(cmd.Env, s.Env...)
-	w := &waypoint{process: p, control: control, admin: ports[0], status: ports[1]}
+	w := &waypointProcess{process: p, control: control, adminPort: ports[0], statusPort: ports[1]}
 	err = p.start(ctx, s, cmd, func(ctx context.Context) error {
 		select {
-		case nack := <-control.Rejected:
+		case nack := <-control.NACKs:
 			return fmt.Errorf("it rejects the configuration: %s", nack)
 		default:
 		}
-		return ready(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ports[2]))
+		return probeReady(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ports[2]))
 	})
 	if err != nil {
 		return nil, err
@@ -108,55 +108,55 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *testmes
 	return w, nil
 }
 
-type waypoint struct {
+type waypointProcess struct {
 	*process
-	control       *testmesh.ControlPlane
-	admin, status int
+	control               *testmesh.ControlPlane
+	adminPort, statusPort int
 }
 
 // ControlPlane returns the control plane that configures the waypoint.
-func (w *waypoint) ControlPlane() *testmesh.ControlPlane { return w.control }
+func (w *waypointProcess) ControlPlane() *testmesh.ControlPlane { return w.control }
 
 // Profile implements [Profiler] by the admin port.
-func (w *waypoint) Profile(kind string, length time.Duration) ([]byte, error) {
+func (w *waypointProcess) Profile(kind string, length time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), length+10*time.Second)
 	defer cancel()
-	url := fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/%s", w.admin, kind)
+	url := fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/%s", w.adminPort, kind)
 	if length > 0 {
 		url += fmt.Sprintf("?seconds=%.0f", max(length.Seconds(), 1)) // pprof knows whole seconds only
 	}
-	return get(ctx, url)
+	return httpGet(ctx, url)
 }
 
 // Admin asks the admin port, as envoy.Process does.
-func (w *waypoint) Admin(ctx context.Context, method, path string) ([]byte, error) {
+func (w *waypointProcess) Admin(ctx context.Context, method, path string) ([]byte, error) {
 	if method != http.MethodGet {
 		return nil, fmt.Errorf("%s %s: only GET is known", method, path)
 	}
-	return get(ctx, fmt.Sprintf("http://127.0.0.1:%d%s", w.admin, path))
+	return httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d%s", w.adminPort, path))
 }
 
 // Allocations implements [Allocator] by the metrics of Go's runtime.
-func (w *waypoint) Allocations() (uint64, error) {
-	n, err := w.memstats("mallocs_total")
+func (w *waypointProcess) Allocations() (uint64, error) {
+	n, err := w.readMemStats("mallocs_total")
 	return uint64(n[0]), err
 }
 
 // InUse implements [User] by a collection and the metrics of Go's runtime.
-func (w *waypoint) InUse() (int64, error) {
+func (w *waypointProcess) InUse() (int64, error) {
 	if _, err := w.Profile("heap?gc=1", 0); err != nil {
 		return 0, err
 	}
-	n, err := w.memstats("heap_alloc_bytes", "stack_inuse_bytes")
+	n, err := w.readMemStats("heap_alloc_bytes", "stack_inuse_bytes")
 	return int64(n[0] + n[1]), err
 }
 
 // memstats reads metrics of Go's runtime.
-func (w *waypoint) memstats(names ...string) ([]float64, error) {
+func (w *waypointProcess) readMemStats(names ...string) ([]float64, error) {
 	values := make([]float64, len(names))
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	text, err := get(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", w.status))
+	text, err := httpGet(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", w.statusPort))
 	if err != nil {
 		return values, err
 	}
@@ -172,15 +172,15 @@ func (w *waypoint) memstats(names ...string) ([]float64, error) {
 	return values, nil
 }
 
-func ready(ctx context.Context, url string) error {
+func probeReady(ctx context.Context, url string) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	_, err := get(ctx, url)
+	_, err := httpGet(ctx, url)
 	return err
 }
 
 // get returns the body of a 200.
-func get(ctx context.Context, url string) ([]byte, error) {
+func httpGet(ctx context.Context, url string) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err

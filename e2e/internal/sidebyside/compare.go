@@ -25,7 +25,7 @@ import (
 type object = map[string]any
 
 // Read reads a YAML file of cases into v, which has to have every field of it.
-func Read(t testing.TB, file string, v any) {
+func ReadYAML(t testing.TB, file string, v any) {
 	t.Helper()
 	text, err := os.ReadFile(file) //nolint:gosec // of the test
 	testutil.NoError(t, err)
@@ -33,7 +33,7 @@ func Read(t testing.TB, file string, v any) {
 }
 
 // Message makes a protobuf of what such a file has for it.
-func Message(o map[string]any, m proto.Message) error {
+func ToProto(o map[string]any, m proto.Message) error {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func Message(o map[string]any, m proto.Message) error {
 }
 
 // Cluster is the configuration of a cluster of one address, "ip:port", which speaks HTTP/2 or HTTP/1.1.
-func Cluster(name, address string, http2 bool) map[string]any {
+func StaticCluster(name, address string, http2 bool) map[string]any {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	host, port, _ := net.SplitHostPort(address)
 	n, err := net.LookupPort("tcp", port)
@@ -62,7 +62,7 @@ func Cluster(name, address string, http2 bool) map[string]any {
 }
 
 // Manager is the connection manager that the service's requests go through, without tracing and access logs.
-func Manager(r *testmesh.Resources) map[string]any {
+func ConnectionManager(r *testmesh.Resources) map[string]any {
 	i := slices.IndexFunc(r.Listeners, func(l object) bool { return l["name"] == "main_internal" })
 	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(object)["filters"].([]any)[0].(object)["typed_config"].(object)
 	delete(hcm, "tracing")
@@ -82,31 +82,31 @@ type Outcome struct {
 func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []string, file string) {
 	t.Helper()
 	known := ReadDifferences(t, file)
-	for i, theirs := range outcomes[l.Envoy] {
-		ours := outcomes[l.Ours][i]
+	for i, envoyResult := range outcomes[l.Envoy] {
+		waypointResult := outcomes[l.Waypoint][i]
 		if testing.Verbose() {
-			t.Logf("%s, %s: %.1000v", theirs.Case, theirs.Request, theirs.Values)
+			t.Logf("%s, %s: %.1000v", envoyResult.Case, envoyResult.Request, envoyResult.Values)
 		}
-		for _, what := range slices.Sorted(maps.Keys(theirs.Values)) {
-			a, b := l.Envoy.Neutral(theirs.Values[what]), l.Ours.Neutral(ours.Values[what])
-			if a != b && !known.Has(theirs.Case, what, a, b) {
-				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", theirs.Case, theirs.Request, what, a, b)
+		for _, key := range slices.Sorted(maps.Keys(envoyResult.Values)) {
+			a, b := l.Envoy.Normalize(envoyResult.Values[key]), l.Waypoint.Normalize(waypointResult.Values[key])
+			if a != b && !known.Has(envoyResult.Case, key, a, b) {
+				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", envoyResult.Case, envoyResult.Request, key, a, b)
 			}
 		}
 	}
-	theirs, ours := l.Envoy.counters(counters), l.Ours.counters(counters)
-	all := maps.Clone(theirs)
-	maps.Copy(all, ours)
+	envoyResult, waypointResult := l.Envoy.fetchCounters(counters), l.Waypoint.fetchCounters(counters)
+	all := maps.Clone(envoyResult)
+	maps.Copy(all, waypointResult)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		if a, b := fmt.Sprint(theirs[name]), fmt.Sprint(ours[name]); a != b && !known.Has("counters", name, a, b) {
+		if a, b := fmt.Sprint(envoyResult[name]), fmt.Sprint(waypointResult[name]); a != b && !known.Has("counters", name, a, b) {
 			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
 		}
 	}
-	known.AllSeen(t)
+	known.CheckAllSeen(t)
 }
 
 // counters are those of the proxy whose names have one of the parts, as far as they have counted.
-func (s *Side) counters(parts []string) object {
+func (s *Side) fetchCounters(substrings []string) object {
 	s.t.Helper()
 	text, err := s.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
@@ -116,7 +116,7 @@ func (s *Side) counters(parts []string) object {
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
 		name = strings.Replace(name, ";.", ".", 1) // istiod's alt_stat_name ends so, for Istio's expressions that find the cluster in a name
-		if value != "0" && slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(name, p) }) {
+		if value != "0" && slices.ContainsFunc(substrings, func(p string) bool { return strings.Contains(name, p) }) {
 			out[name] = value
 		}
 	}

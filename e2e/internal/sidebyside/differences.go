@@ -17,13 +17,13 @@ import (
 //
 // Where and what are patterns of [path.Match], a value "*" is any.
 type Differences struct {
-	file string
-	list []*difference
+	file    string
+	entries []*difference
 }
 
 type difference struct {
-	line, where, what, theirs, ours string
-	seen                            bool
+	line, casePattern, keyPattern, envoyValue, waypointValue string
+	seen                                                     bool
 }
 
 // ReadDifferences reads such a file.
@@ -43,22 +43,22 @@ func ReadDifferences(t testing.TB, file string) *Differences {
 		case len(fields) != 4 || !reason:
 			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
 		default:
-			all.list = append(all.list, &difference{line, fields[0], fields[1], fields[2], fields[3], false})
+			all.entries = append(all.entries, &difference{line, fields[0], fields[1], fields[2], fields[3], false})
 		}
 	}
 	return all
 }
 
 // Has tells whether a difference is listed.
-func (d *Differences) Has(where, what, theirs, ours string) bool {
+func (d *Differences) Has(caseName, key, envoyValue, waypointValue string) bool {
 	found := false
-	for _, l := range d.list {
-		w, err1 := path.Match(l.where, where)
-		v, err2 := path.Match(l.what, what)
+	for _, l := range d.entries {
+		w, err1 := path.Match(l.casePattern, caseName)
+		v, err2 := path.Match(l.keyPattern, key)
 		if err1 != nil || err2 != nil {
 			panic(fmt.Sprint(d.file, ": ", l.line))
 		}
-		if w && v && (l.theirs == "*" || l.theirs == theirs) && (l.ours == "*" || l.ours == ours) {
+		if w && v && (l.envoyValue == "*" || l.envoyValue == envoyValue) && (l.waypointValue == "*" || l.waypointValue == waypointValue) {
 			l.seen, found = true, true
 		}
 	}
@@ -66,9 +66,9 @@ func (d *Differences) Has(where, what, theirs, ours string) bool {
 }
 
 // AllSeen fails the test if a listed difference was none.
-func (d *Differences) AllSeen(t testing.TB) {
+func (d *Differences) CheckAllSeen(t testing.TB) {
 	t.Helper()
-	for _, l := range d.list {
+	for _, l := range d.entries {
 		if !l.seen {
 			t.Errorf("%s lists a difference that is none any more: %s", d.file, l.line)
 		}

@@ -10,14 +10,14 @@ import (
 )
 
 // dull are headers that the proxies add whatever a filter does; e2e/accesslog and e2e/tracing look at them.
-var dull = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
+var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
 	"X-Envoy-Internal", "X-Forwarded-For", "Traceparent", "Tracestate", "Accept-Encoding"}
 
-func show(h http.Header) string {
+func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		none := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
-		if !none && !slices.Contains(dull, k) {
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		if !zeroLength && !slices.Contains(ignoredHeaders, k) {
 			lines = append(lines, k+"="+strings.Join(h[k], "|"))
 		}
 	}
@@ -31,14 +31,14 @@ func Echo(_ *Side, c *Conn) {
 		if err != nil {
 			return false
 		}
-		text := r.Method + " " + r.URL.RequestURI() + " " + show(r.Header) + " " + string(body)
+		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header) + " " + string(body)
 		_, err = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nx-pod: 1\r\nx-powered-by: go\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
 		return err == nil
 	})
 }
 
 // Ask makes a request, which is written "header=value … METHOD /path body" with "+" for spaces in values, and returns what came of it.
-func Ask(client *http.Client, host, request string) map[string]string {
+func SendRequest(client *http.Client, host, request string) map[string]string {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
 	for _, w := range strings.Fields(request) {
@@ -65,7 +65,7 @@ func Ask(client *http.Client, host, request string) map[string]string {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	o := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text), "headers": show(resp.Header)}
+	o := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text), "headers": formatHeaders(resp.Header)}
 	if err != nil {
 		o["error"] = "cut off"
 	}

@@ -16,7 +16,7 @@ func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) 
 	if s.Name == "Envoy" { // It has no control plane, but it watches files.
 		source = object{"path_config_source": object{"path": s.writeEndpoints(name, localities)}}
 	} else {
-		r.Endpoints = append(r.Endpoints, assignment(name, localities))
+		r.Endpoints = append(r.Endpoints, loadAssignment(name, localities))
 	}
 	return object{
 		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "EDS",
@@ -32,13 +32,13 @@ func (s *Side) SetEndpoints(name string, localities []any) {
 		s.writeEndpoints(name, localities)
 		return
 	}
-	update, err := (&testmesh.Resources{Endpoints: []object{assignment(name, localities)}}).Wire()
+	update, err := (&testmesh.Resources{Endpoints: []object{loadAssignment(name, localities)}}).ToXDS()
 	testutil.NoError(s.t, err)
 	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
 	testutil.NoError(s.t, err)
 }
 
-func assignment(name string, localities []any) object {
+func loadAssignment(name string, localities []any) object {
 	return object{
 		"@type":        "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
 		"cluster_name": name, "endpoints": localities,
@@ -49,7 +49,7 @@ func assignment(name string, localities []any) object {
 // only notices a rename.
 func (s *Side) writeEndpoints(name string, localities []any) string {
 	s.t.Helper()
-	text, err := json.Marshal(object{"resources": []any{assignment(name, localities)}})
+	text, err := json.Marshal(object{"resources": []any{loadAssignment(name, localities)}})
 	testutil.NoError(s.t, err)
 	path := filepath.Join(s.Dir, name+".json")
 	testutil.NoError(s.t, os.WriteFile(path+".new", text, 0o600))

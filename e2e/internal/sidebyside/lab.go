@@ -46,18 +46,18 @@ type Side struct {
 	Dir     string // for files of this side's
 	Pod     *Pod
 
-	t      testing.TB
-	client *testmesh.Identity
-	pod    *tls.Config
-	config testmesh.Config
-	stop   sync.Once
-	log    string // of the proxy, when it has been stopped
+	t              testing.TB
+	clientIdentity *testmesh.Identity
+	podTLSConfig   *tls.Config
+	config         testmesh.Config
+	stopOnce       sync.Once
+	finalLog       string // of the proxy, when it has been stopped
 }
 
 // Stop ends the proxy before the test does: Envoy then writes what it has to log.
 func (s *Side) Stop() {
-	s.stop.Do(func() {
-		s.log = s.Proxy.Log()
+	s.stopOnce.Do(func() {
+		s.finalLog = s.Proxy.Log()
 		if err := s.Proxy.Stop(); err != nil {
 			s.t.Error(err)
 		}
@@ -66,8 +66,8 @@ func (s *Side) Stop() {
 
 // Lab is both sides, whose identities come from one CA.
 type Lab struct {
-	Envoy, Ours *Side
-	CA          *testmesh.CA
+	Envoy, Waypoint *Side
+	CA              *testmesh.CA
 }
 
 // Start starts both proxies and returns when they are ready. They end with the test.
@@ -84,19 +84,19 @@ func Start(t testing.TB, o Options) *Lab {
 	lab := &Lab{CA: ca}
 	var errs [2]error
 	var wg sync.WaitGroup
-	binary := Binary(t) // which takes its time
+	binary := WaypointBinary(t) // which takes its time
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
 	for i, name := range []string{"Envoy", "ours"} {
-		s := &Side{Name: name, Network: portalloc.Network(t), Dir: t.TempDir(), t: t, client: client, pod: pod.TLS(waypoint.SPIFFE)}
+		s := &Side{Name: name, Network: portalloc.Network(t), Dir: t.TempDir(), t: t, clientIdentity: client, podTLSConfig: pod.TLSConfig(waypoint.SPIFFE)}
 		s.config = testmesh.Config{
 			Listen: s.addr(3), VIP: netip.MustParseAddr("10.96.0.1"), Pod: s.addr(2), Port: o.Port, Policy: testmesh.Policy{Method: o.Method},
 		}
 		if o.Edit != nil {
 			s.config.Edit = func(r *testmesh.Resources) { o.Edit(s, r) }
 		}
-		s.Pod = startPod(t, s, s.pod, o.Serve)
-		setup := proxyproc.Setup{Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, Client: s.addr(1)}
+		s.Pod = startPod(t, s, s.podTLSConfig, o.Serve)
+		setup := proxyproc.Setup{Config: s.config, Identity: waypoint, RootPEM: ca.RootPEM, ClientAddr: s.addr(1)}
 		start := proxyproc.Waypoint(binary).Start
 		if i == 0 {
 			lab.Envoy = s
@@ -104,7 +104,7 @@ func Start(t testing.TB, o Options) *Lab {
 				return startEnvoy(ctx, setup, o.Runtime)
 			}
 		} else {
-			lab.Ours = s
+			lab.Waypoint = s
 		}
 		wg.Go(func() {
 			s.Proxy, errs[i] = start(ctx, setup)
@@ -116,7 +116,7 @@ func Start(t testing.TB, o Options) *Lab {
 			t.Cleanup(func() {
 				s.Stop()
 				if t.Failed() {
-					t.Logf("log of %s:\n%s", s.Name, s.log)
+					t.Logf("log of %s:\n%s", s.Name, s.finalLog)
 				}
 			})
 		}
@@ -129,7 +129,7 @@ func Start(t testing.TB, o Options) *Lab {
 
 // PodTLS is how the pod speaks TLS outside of HBONE: with its own certificate, for clients that have the proxy's.
 func (s *Side) PodTLS() *tls.Config {
-	c := s.pod.Clone()
+	c := s.podTLSConfig.Clone()
 	c.NextProtos, c.VerifyConnection = nil, nil
 	return c
 }
@@ -137,11 +137,11 @@ func (s *Side) PodTLS() *tls.Config {
 // Each calls f for both sides, one after the other.
 func (l *Lab) Each(f func(*Side)) {
 	f(l.Envoy)
-	f(l.Ours)
+	f(l.Waypoint)
 }
 
 // Both calls f for both sides at the same time.
-func (l *Lab) Both(f func(*Side)) {
+func (l *Lab) EachParallel(f func(*Side)) {
 	var wg sync.WaitGroup
 	l.Each(func(s *Side) { wg.Go(func() { f(s) }) })
 	wg.Wait()
@@ -153,7 +153,7 @@ func (s *Side) addr(host int) netip.Addr {
 }
 
 // Neutral replaces the names of the side's network by one that both have.
-func (s *Side) Neutral(text string) string { return strings.ReplaceAll(text, s.Network+".", "net.") }
+func (s *Side) Normalize(text string) string { return strings.ReplaceAll(text, s.Network+".", "net.") }
 
 // startEnvoy is subject.Envoy with runtime values.
 func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) (proxyproc.Proxy, error) {
@@ -161,7 +161,7 @@ func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) 
 	if err != nil {
 		return nil, err
 	}
-	text, err := testmesh.Envoy(r, s.Identity)
+	text, err := testmesh.EnvoyBootstrap(r, s.Identity)
 	if err != nil {
 		return nil, err
 	}
@@ -181,7 +181,7 @@ func startEnvoy(ctx context.Context, s proxyproc.Setup, runtime map[string]any) 
 	return p, nil
 }
 
-var once struct {
+var builtBinary struct {
 	sync.Once
 	path, dir string
 	err       error
@@ -190,28 +190,28 @@ var once struct {
 // Main runs the tests of a package that starts labs, and removes what these share. It is the package's TestMain.
 func Main(m *testing.M) {
 	code := m.Run()
-	if once.dir != "" {
-		_ = os.RemoveAll(once.dir) // the system cleans its temporary directory
+	if builtBinary.dir != "" {
+		_ = os.RemoveAll(builtBinary.dir) // the system cleans its temporary directory
 	}
 	os.Exit(code)
 }
 
 // Waypoint is the address of the proxy's HBONE port.
-func (s *Side) Waypoint() string { return s.config.Address() }
+func (s *Side) HBONEAddress() string { return s.config.Address() }
 
 // Binary is the waypoint's binary, compiled once for all tests of a process.
-func Binary(t testing.TB) string {
+func WaypointBinary(t testing.TB) string {
 	t.Helper()
-	once.Do(func() {
+	builtBinary.Do(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 		defer cancel()
-		if once.dir, once.err = os.MkdirTemp("", "waypoint-binary-"); once.err != nil {
+		if builtBinary.dir, builtBinary.err = os.MkdirTemp("", "waypoint-binary-"); builtBinary.err != nil {
 			return
 		}
-		once.path, once.err = proxyproc.Built(ctx, once.dir)
+		builtBinary.path, builtBinary.err = proxyproc.WaypointBinary(ctx, builtBinary.dir)
 	})
-	testutil.NoError(t, once.err)
-	return once.path
+	testutil.NoError(t, builtBinary.err)
+	return builtBinary.path
 }
 
 // Listen binds a port of the side's pod beside its HBONE port, for a collector.

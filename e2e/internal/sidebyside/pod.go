@@ -22,7 +22,7 @@ type Pod struct {
 	serve func(*Side, *Conn)
 
 	// Refuse answers the next CONNECTs with this status rather than 200; 0: it does not.
-	Refuse atomic.Int32
+	RejectStatus atomic.Int32
 }
 
 func startPod(t testing.TB, s *Side, config *tls.Config, serve func(*Side, *Conn)) *Pod {
@@ -31,7 +31,7 @@ func startPod(t testing.TB, s *Side, config *tls.Config, serve func(*Side, *Conn
 	l, err := net.Listen("tcp", s.addr(2).String()+":15008")
 	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
-	go ServeHBONE(l, config, http.HandlerFunc(p.connect))
+	go ServeHBONE(l, config, http.HandlerFunc(p.handleConnect))
 	return p
 }
 
@@ -53,25 +53,25 @@ func ServeHBONE(l net.Listener, config *tls.Config, h http.Handler) {
 	}
 }
 
-func (p *Pod) connect(w http.ResponseWriter, r *http.Request) {
-	if status := p.Refuse.Load(); status != 0 || r.Method != http.MethodConnect {
+func (p *Pod) handleConnect(w http.ResponseWriter, r *http.Request) {
+	if status := p.RejectStatus.Load(); status != 0 || r.Method != http.MethodConnect {
 		w.WriteHeader(max(int(status), http.StatusMethodNotAllowed))
 		return
 	}
-	Accept(w, r, func(c *Conn) { p.serve(p.side, c) })
+	AcceptTunnel(w, r, func(c *Conn) { p.serve(p.side, c) })
 }
 
 // Conn is a tunnel as the application sees it: a connection of a proxy's.
 type Conn struct {
 	*bufio.Reader
-	reset bool
+	resetOnReturn bool
 
 	mu sync.Mutex          // held while something is written
 	w  http.ResponseWriter // nil: the tunnel has ended
 }
 
 // Accept answers a CONNECT with 200, and gives the tunnel to serve. It ends when serve returns.
-func Accept(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
+func AcceptTunnel(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 	w.WriteHeader(http.StatusOK)
 	_ = http.NewResponseController(w).Flush() // an error shows in what follows
 	c := &Conn{Reader: bufio.NewReader(r.Body), w: w}
@@ -79,7 +79,7 @@ func Accept(w http.ResponseWriter, r *http.Request, serve func(*Conn)) {
 	c.mu.Lock()
 	c.w = nil
 	c.mu.Unlock()
-	if c.reset {
+	if c.resetOnReturn {
 		panic(http.ErrAbortHandler) // net/http's way to reset a stream
 	}
 }
@@ -99,19 +99,19 @@ func (c *Conn) Write(b []byte) (int, error) {
 }
 
 // Reset makes the tunnel end with a reset when the application returns.
-func (c *Conn) Reset() { c.reset = true }
+func (c *Conn) Reset() { c.resetOnReturn = true }
 
 // Socket is the tunnel as servers of packages net/http and http2 want it. It ends when who serves it returns.
-func (c *Conn) Socket() net.Conn { return socket{c} }
+func (c *Conn) Socket() net.Conn { return netConnAdapter{c} }
 
-type socket struct{ *Conn }
+type netConnAdapter struct{ *Conn }
 
-func (socket) Close() error                     { return nil }
-func (socket) LocalAddr() net.Addr              { return &net.TCPAddr{} }
-func (socket) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
-func (socket) SetDeadline(time.Time) error      { return nil }
-func (socket) SetReadDeadline(time.Time) error  { return nil }
-func (socket) SetWriteDeadline(time.Time) error { return nil }
+func (netConnAdapter) Close() error                     { return nil }
+func (netConnAdapter) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (netConnAdapter) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (netConnAdapter) SetDeadline(time.Time) error      { return nil }
+func (netConnAdapter) SetReadDeadline(time.Time) error  { return nil }
+func (netConnAdapter) SetWriteDeadline(time.Time) error { return nil }
 
 // ServeHTTP1 answers HTTP/1.1 requests on the connection, one after the other, until the other side ends or f returns false. f gets
 // the request, whose body it may read; what it leaves is read after it.

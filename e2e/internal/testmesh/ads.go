@@ -67,12 +67,12 @@ type ControlPlane struct {
 
 	mu      sync.Mutex
 	byType  map[string]*resourceSet
-	streams map[*stream]bool
+	streams map[*adsStream]bool
 
 	// Rejected gets the NACKs of the proxy; one that is not read does not block.
-	Rejected chan string
+	NACKs chan string
 	// unanswered counts responses that no proxy has confirmed or refused yet.
-	unanswered atomic.Int64
+	unackedCount atomic.Int64
 }
 
 // resourceSet is the resources of one type, in the order in which they came.
@@ -92,29 +92,29 @@ func (s *resourceSet) put(r *discoveryv3.Resource) {
 
 // Workload is a peer as istiod describes it.
 type Workload struct {
-	Name      string
-	Address   netip.Addr
-	Account   string
-	Canonical string
+	Name           string
+	Address        netip.Addr
+	ServiceAccount string
+	CanonicalName  string
 }
 
 // NewControlPlane serves r and the workloads in plaintext on a free port of 127.0.0.1 until Close.
 func NewControlPlane(r *Resources, workloads []Workload, more ...*discoveryv3.Resource) (*ControlPlane, error) {
-	all, err := r.Wire()
+	all, err := r.ToXDS()
 	if err != nil {
 		return nil, err
 	}
-	return serve(slices.Concat(workloadResources(workloads), all, more))
+	return startControlPlane(slices.Concat(workloadResources(workloads), all, more))
 }
 
 // Wire returns the resources as they are sent, in the order in which Envoy wants to hear of them.
-func (r *Resources) Wire() (all []*discoveryv3.Resource, err error) {
+func (r *Resources) ToXDS() (all []*discoveryv3.Resource, err error) {
 	for _, set := range []struct {
-		list []object
+		list []jsonObject
 		name string
 	}{{r.Clusters, "name"}, {r.Endpoints, "cluster_name"}, {r.Listeners, "name"}} {
 		for _, o := range set.list {
-			one, err := resource(o, set.name)
+			one, err := resourceFromJSON(o, set.name)
 			if err != nil {
 				return nil, err
 			}
@@ -125,8 +125,8 @@ func (r *Resources) Wire() (all []*discoveryv3.Resource, err error) {
 }
 
 // serve starts a control plane with these resources.
-func serve(all []*discoveryv3.Resource) (*ControlPlane, error) {
-	p := &ControlPlane{byType: map[string]*resourceSet{}, streams: map[*stream]bool{}, Rejected: make(chan string, 16)}
+func startControlPlane(all []*discoveryv3.Resource) (*ControlPlane, error) {
+	p := &ControlPlane{byType: map[string]*resourceSet{}, streams: map[*adsStream]bool{}, NACKs: make(chan string, 16)}
 	for _, r := range all {
 		p.put(r)
 	}
@@ -150,7 +150,7 @@ func (p *ControlPlane) put(r *discoveryv3.Resource) {
 }
 
 // resource makes a resource of a JSON object.
-func resource(o object, nameField string) (*discoveryv3.Resource, error) {
+func resourceFromJSON(o jsonObject, nameField string) (*discoveryv3.Resource, error) {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return nil, err
@@ -180,7 +180,7 @@ func (p *ControlPlane) Address() string { return p.addr }
 func (p *ControlPlane) Close() { p.server.Stop() }
 
 // Streams is the number of proxies that are connected.
-func (p *ControlPlane) Streams() int {
+func (p *ControlPlane) StreamCount() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.streams)
@@ -197,7 +197,7 @@ func (p *ControlPlane) Put(r *discoveryv3.Resource) {
 // the first byte was about to be sent: the responses were serialised before, which is no proxy's work.
 func (p *ControlPlane) Push(rs []*discoveryv3.Resource) (time.Time, error) { return p.push(rs, nil) }
 
-func (p *ControlPlane) push(rs []*discoveryv3.Resource, gone map[string][]string) (time.Time, error) {
+func (p *ControlPlane) push(rs []*discoveryv3.Resource, removed map[string][]string) (time.Time, error) {
 	var responses []*discoveryv3.DeltaDiscoveryResponse
 	p.mu.Lock()
 	for _, r := range rs {
@@ -209,15 +209,15 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, gone map[string][]string
 		last := responses[len(responses)-1]
 		last.Resources = append(last.Resources, r)
 	}
-	for _, url := range slices.Sorted(maps.Keys(gone)) {
-		responses = append(responses, &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, RemovedResources: gone[url]})
+	for _, url := range slices.Sorted(maps.Keys(removed)) {
+		responses = append(responses, &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, RemovedResources: removed[url]})
 	}
 	streams := slices.Collect(maps.Keys(p.streams))
 	p.mu.Unlock()
 	if len(streams) == 0 {
 		return time.Time{}, errors.New("a push to nobody")
 	}
-	push := push{responses: responses, began: make(chan time.Time, len(streams))}
+	push := pendingPush{responses: responses, sendStarted: make(chan time.Time, len(streams))}
 	for _, s := range streams {
 		select {
 		case s.pushes <- push:
@@ -226,7 +226,7 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, gone map[string][]string
 		}
 	}
 	select {
-	case began := <-push.began:
+	case began := <-push.sendStarted:
 		return began, nil
 	case <-streams[0].rpc.Context().Done():
 		return time.Time{}, errors.New("the stream ended within a push")
@@ -238,7 +238,7 @@ func (p *ControlPlane) push(rs []*discoveryv3.Resource, gone map[string][]string
 func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 	var changed []*discoveryv3.Resource
 	kept := map[string]bool{}
-	gone := map[string][]string{}
+	removed := map[string][]string{}
 	clusters := map[string]bool{} // that have changed
 	p.mu.Lock()
 	for _, r := range all {
@@ -260,36 +260,36 @@ func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
 			if kept[url+" "+r.GetName()] {
 				left.put(r)
 			} else {
-				gone[url] = append(gone[url], r.GetName())
+				removed[url] = append(removed[url], r.GetName())
 			}
 		}
 		p.byType[url] = left
 	}
 	p.mu.Unlock()
-	_, err := p.push(changed, gone)
+	_, err := p.push(changed, removed)
 	return err
 }
 
 // Settled tells whether every response that was sent has been answered.
-func (p *ControlPlane) Settled() bool { return p.unanswered.Load() == 0 }
+func (p *ControlPlane) IsSettled() bool { return p.unackedCount.Load() == 0 }
 
 // push is what a stream is to send of itself.
-type push struct {
-	responses []*discoveryv3.DeltaDiscoveryResponse
-	began     chan time.Time
+type pendingPush struct {
+	responses   []*discoveryv3.DeltaDiscoveryResponse
+	sendStarted chan time.Time
 }
 
 // stream is one proxy's.
-type stream struct {
+type adsStream struct {
 	rpc    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
 	nonce  int
-	pushes chan push
+	pushes chan pendingPush
 }
 
 // DeltaAggregatedResources answers each first request for a type, and each name that is subscribed to, with what there is.
 // Everything else is an ACK, or a NACK, which goes to Rejected.
 func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
-	s := &stream{rpc: rpc, pushes: make(chan push)}
+	s := &adsStream{rpc: rpc, pushes: make(chan pendingPush)}
 	p.mu.Lock()
 	p.streams[s] = true
 	p.mu.Unlock()
@@ -323,15 +323,15 @@ func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscov
 			return err
 		case req := <-requests:
 			if req.GetResponseNonce() != "" {
-				p.unanswered.Add(-1)
+				p.unackedCount.Add(-1)
 			}
 			if e := req.GetErrorDetail(); e != nil {
 				select {
-				case p.Rejected <- req.GetTypeUrl() + ": " + e.GetMessage():
+				case p.NACKs <- req.GetTypeUrl() + ": " + e.GetMessage():
 				default:
 				}
 			}
-			resp := p.answer(req, !seen[req.GetTypeUrl()])
+			resp := p.responseFor(req, !seen[req.GetTypeUrl()])
 			seen[req.GetTypeUrl()] = true
 			if resp == nil {
 				continue
@@ -340,7 +340,7 @@ func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscov
 				return err
 			}
 		case push := <-s.pushes:
-			if err := s.send(p, push.began, push.responses...); err != nil {
+			if err := s.send(p, push.sendStarted, push.responses...); err != nil {
 				return err
 			}
 		}
@@ -348,7 +348,7 @@ func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscov
 }
 
 // answer returns what a request asks for; nil: nothing.
-func (p *ControlPlane) answer(req *discoveryv3.DeltaDiscoveryRequest, first bool) *discoveryv3.DeltaDiscoveryResponse {
+func (p *ControlPlane) responseFor(req *discoveryv3.DeltaDiscoveryRequest, first bool) *discoveryv3.DeltaDiscoveryResponse {
 	names := req.GetResourceNamesSubscribe()
 	wildcard := first && len(names) == 0 || slices.Contains(names, "*")
 	if !wildcard && len(names) == 0 {
@@ -373,7 +373,7 @@ func (p *ControlPlane) answer(req *discoveryv3.DeltaDiscoveryRequest, first bool
 }
 
 // send serialises all responses, says when it begins to send them, and sends them.
-func (s *stream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv3.DeltaDiscoveryResponse) error {
+func (s *adsStream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv3.DeltaDiscoveryResponse) error {
 	var ready []*grpc.PreparedMsg
 	for _, r := range rs {
 		s.nonce++
@@ -388,7 +388,7 @@ func (s *stream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv
 		began <- time.Now()
 	}
 	for _, m := range ready {
-		p.unanswered.Add(1)
+		p.unackedCount.Add(1)
 		if err := s.rpc.SendMsg(m); err != nil {
 			return err
 		}
@@ -407,10 +407,10 @@ func (w Workload) marshal(uid string) []byte {
 	text(1, w.Name)
 	text(2, "default") // namespace
 	text(3, string(w.Address.AsSlice()))
-	text(7, w.Account)
-	text(10, w.Canonical)
+	text(7, w.ServiceAccount)
+	text(10, w.CanonicalName)
 	text(11, "v1") // canonical_revision
-	text(13, w.Canonical)
+	text(13, w.CanonicalName)
 	text(18, "Kubernetes") // cluster_id
 	text(20, uid)
 	return b

@@ -47,7 +47,7 @@ func (ca *CA) Issue(namespace, account string) (*Identity, error) {
 
 // TLS is the configuration of either side of an HBONE connection, with ztunnel's choices: TLS 1.3, h2, X25519 first, no
 // resumption, and a peer whose certificate the root has signed and that is peer, unless peer is empty.
-func (id *Identity) TLS(peer string) *tls.Config {
+func (id *Identity) TLSConfig(peer string) *tls.Config {
 	return &tls.Config{
 		Certificates:                []tls.Certificate{id.Certificate},
 		MinVersion:                  tls.VersionTLS13,

@@ -23,7 +23,7 @@ func (ca *CA) Serve(l net.Listener) error {
 	template.DNSNames = []string{"istiod.istio-system.svc"}
 	cert := ca.root.Issue(template).TLS()
 	s := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&cert)))
-	securityv1.RegisterIstioCertificateServiceServer(s, certificates{ca: ca})
+	securityv1.RegisterIstioCertificateServiceServer(s, certificateService{ca: ca})
 	err := s.Serve(l)
 	if errors.Is(err, net.ErrClosed) {
 		err = nil
@@ -31,12 +31,12 @@ func (ca *CA) Serve(l net.Listener) error {
 	return err
 }
 
-type certificates struct {
+type certificateService struct {
 	securityv1.UnimplementedIstioCertificateServiceServer
 	ca *CA
 }
 
-func (c certificates) CreateCertificate(_ context.Context, r *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
+func (c certificateService) CreateCertificate(_ context.Context, r *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
 	block, _ := pem.Decode([]byte(r.GetCsr()))
 	if block == nil {
 		return nil, errors.New("the request is no PEM")

@@ -10,7 +10,7 @@ import (
 )
 
 //go:embed testdata/waypoint.json
-var waypoint string
+var waypointTemplate string
 
 // HBONEPort is the one port of HBONE: the proxies dial it on the pod's address whatever the endpoint's port is.
 const HBONEPort = 15008
@@ -36,27 +36,27 @@ type Config struct {
 
 // Resources are xDS resources as JSON objects, each with its "@type".
 type Resources struct {
-	Listeners []object `json:"listeners"`
-	Clusters  []object `json:"clusters"`
-	Endpoints []object `json:"endpoints"`
+	Listeners []jsonObject `json:"listeners"`
+	Clusters  []jsonObject `json:"clusters"`
+	Endpoints []jsonObject `json:"endpoints"`
 }
 
 // Resources returns what istiod would send.
 func (c Config) Resources() (*Resources, error) {
-	rules, err := c.Policy.rules()
+	rules, err := c.Policy.httpRules()
 	if err != nil {
 		return nil, err
 	}
 	text := strings.NewReplacer("@HBONE@", c.Listen.String(), "@VIP@", c.VIP.String(), "@POD@", c.Pod.String(),
-		`"@RULES@"`, string(rules)).Replace(c.Port.name(waypoint))
+		`"@RULES@"`, string(rules)).Replace(c.Port.renameResources(waypointTemplate))
 	var r Resources
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		return nil, fmt.Errorf("testdata/waypoint.json: %w", err)
 	}
-	if err := c.Port.declare(&r, c.Policy); err != nil {
+	if err := c.Port.applyProtocol(&r, c.Policy); err != nil {
 		return nil, err
 	}
-	if err := c.Telemetry.add(&r); err != nil {
+	if err := c.Telemetry.apply(&r); err != nil {
 		return nil, err
 	}
 	if c.Edit != nil {
@@ -73,53 +73,53 @@ func (c Config) Address() string { return netip.AddrPortFrom(c.Listen, HBONEPort
 
 // EachObject calls f for every JSON object of the listeners and clusters, parents first, for Config.Edit.
 func (r *Resources) EachObject(f func(o map[string]any)) {
-	walk(r.Listeners, f)
-	walk(r.Clusters, f)
+	walkObjects(r.Listeners, f)
+	walkObjects(r.Clusters, f)
 }
 
 // AddFilter puts an HTTP filter into the service's chain, before the one with that name.
 func (r *Resources) AddFilter(before string, filter map[string]any) {
-	r.EachObject(func(o object) {
+	r.EachObject(func(o jsonObject) {
 		if o["stat_prefix"] != "inbound_0.0.0.0_8080;" {
 			return
 		}
 		filters, _ := o["http_filters"].([]any)
-		if i := slices.IndexFunc(filters, func(f any) bool { return f.(object)["name"] == before }); i >= 0 {
+		if i := slices.IndexFunc(filters, func(f any) bool { return f.(jsonObject)["name"] == before }); i >= 0 {
 			o["http_filters"] = slices.Insert(filters, i, any(filter))
 		}
 	})
 }
 
 // AddGRPC adds a cluster of one gRPC server, in plaintext, for a filter that asks it.
-func (r *Resources) AddGRPC(name string, at netip.AddrPort) {
+func (r *Resources) AddGRPCCluster(name string, at netip.AddrPort) {
 	c := grpcCluster(name, at)
 	c["@type"] = typeCluster
 	r.Clusters = append(r.Clusters, c)
 }
 
 // walk calls f for every object below v, parents first.
-func walk(v any, f func(object)) {
+func walkObjects(v any, f func(jsonObject)) {
 	switch v := v.(type) {
-	case object:
+	case jsonObject:
 		f(v)
 		for _, child := range v {
-			walk(child, f)
+			walkObjects(child, f)
 		}
 	case []any:
 		for _, child := range v {
-			walk(child, f)
+			walkObjects(child, f)
 		}
-	case []object:
+	case []jsonObject:
 		for _, child := range v {
-			walk(child, f)
+			walkObjects(child, f)
 		}
 	}
 }
 
 // istioOnly tells whether a filter is compiled into Istio's Envoy only.
-func istioOnly(filter any) bool {
-	f, _ := filter.(object)
-	config, _ := f["typed_config"].(object)
+func isIstioOnlyFilter(filter any) bool {
+	f, _ := filter.(jsonObject)
+	config, _ := f["typed_config"].(jsonObject)
 	switch config["@type"] {
 	case "type.googleapis.com/stats.PluginConfig":
 		return true
@@ -131,17 +131,17 @@ func istioOnly(filter any) bool {
 }
 
 // Stock makes r one that a stock Envoy takes from a [ControlPlane], its secrets too.
-func (r *Resources) Stock() {
-	withoutIstio(r, object{"ads": object{}, "resource_api_version": "V3"})
+func (r *Resources) AdaptToStockEnvoy() {
+	removeIstioExtensions(r, jsonObject{"ads": jsonObject{}, "resource_api_version": "V3"})
 }
 
 // withoutIstio takes out of r what a stock Envoy does not know. Secrets come from there; nil: they are static ones, of which a name alone is enough.
-func withoutIstio(r *Resources, secrets object) {
+func removeIstioExtensions(r *Resources, secrets jsonObject) {
 	for _, root := range []any{r.Listeners, r.Clusters} {
-		walk(root, func(o object) {
+		walkObjects(root, func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
 				if list, ok := o[key].([]any); ok {
-					o[key] = slices.DeleteFunc(list, istioOnly)
+					o[key] = slices.DeleteFunc(list, isIstioOnlyFilter)
 				}
 			}
 			if o["factory_key"] == "istio.hashable_string" {
@@ -157,37 +157,37 @@ func withoutIstio(r *Resources, secrets object) {
 }
 
 // Envoy makes a bootstrap for a stock Envoy out of r, which is not to be used afterwards. id is the proxy's identity.
-func Envoy(r *Resources, id *Identity) ([]byte, error) {
-	withoutIstio(r, nil)
+func EnvoyBootstrap(r *Resources, id *Identity) ([]byte, error) {
+	removeIstioExtensions(r, nil)
 	if err := inlineEndpoints(r); err != nil {
 		return nil, err
 	}
-	return json.Marshal(object{
-		"node":                 object{"id": "bench", "cluster": "bench"},
-		"bootstrap_extensions": internalListeners(),
-		"static_resources":     object{"listeners": r.Listeners, "clusters": r.Clusters, "secrets": secrets(id)},
+	return json.Marshal(jsonObject{
+		"node":                 jsonObject{"id": "bench", "cluster": "bench"},
+		"bootstrap_extensions": internalListenerExtension(),
+		"static_resources":     jsonObject{"listeners": r.Listeners, "clusters": r.Clusters, "secrets": staticSecrets(id)},
 	})
 }
 
-func internalListeners() []any {
-	return []any{object{
+func internalListenerExtension() []any {
+	return []any{jsonObject{
 		"name":         "envoy.bootstrap.internal_listener",
-		"typed_config": object{"@type": "type.googleapis.com/envoy.extensions.bootstrap.internal_listener.v3.InternalListener"},
+		"typed_config": jsonObject{"@type": "type.googleapis.com/envoy.extensions.bootstrap.internal_listener.v3.InternalListener"},
 	}}
 }
 
-func secrets(id *Identity) []any {
-	inline := func(b []byte) object { return object{"inline_string": string(b)} }
+func staticSecrets(id *Identity) []any {
+	inline := func(b []byte) jsonObject { return jsonObject{"inline_string": string(b)} }
 	return []any{
-		object{"name": "default", "tls_certificate": object{
+		jsonObject{"name": "default", "tls_certificate": jsonObject{
 			"certificate_chain": inline(id.CertPEM), "private_key": inline(id.KeyPEM)}},
-		object{"name": "ROOTCA", "validation_context": object{"trusted_ca": inline(id.ca.RootPEM)}},
+		jsonObject{"name": "ROOTCA", "validation_context": jsonObject{"trusted_ca": inline(id.ca.RootPEM)}},
 	}
 }
 
 // inlineEndpoints makes static clusters of those that would get their endpoints by EDS.
 func inlineEndpoints(r *Resources) error {
-	byName := map[any]object{}
+	byName := map[any]jsonObject{}
 	for _, e := range r.Endpoints {
 		delete(e, "@type")
 		byName[e["cluster_name"]] = e
@@ -196,8 +196,8 @@ func inlineEndpoints(r *Resources) error {
 		if c["type"] != "EDS" {
 			continue
 		}
-		config, _ := c["eds_cluster_config"].(object)
-		if source, _ := config["eds_config"].(object); source["path_config_source"] != nil {
+		config, _ := c["eds_cluster_config"].(jsonObject)
+		if source, _ := config["eds_config"].(jsonObject); source["path_config_source"] != nil {
 			continue // Envoy reads these endpoints from a file.
 		}
 		assignment, ok := byName[config["service_name"]]
@@ -207,7 +207,7 @@ func inlineEndpoints(r *Resources) error {
 		delete(c, "eds_cluster_config")
 		c["type"], c["load_assignment"] = "STATIC", assignment
 	}
-	for _, list := range [][]object{r.Clusters, r.Listeners} {
+	for _, list := range [][]jsonObject{r.Clusters, r.Listeners} {
 		for _, o := range list {
 			delete(o, "@type") // in a bootstrap the place says the type
 		}

@@ -9,10 +9,10 @@ import (
 
 func testConfig() Config {
 	return Config{Listen: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("127.0.0.2"),
-		Policy: Policy{Count: 3, Principal: true}}
+		Policy: Policy{Count: 3, MatchPrincipal: true}}
 }
 
-func TestControlPlaneTakesEveryResource(t *testing.T) {
+func TestControlPlaneLoadsEveryResource(t *testing.T) {
 	r, err := testConfig().Resources()
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestControlPlaneTakesEveryResource(t *testing.T) {
 	}
 }
 
-func TestEnvoyBootstrapHasNothingOfIstio(t *testing.T) {
+func TestEnvoyBootstrapOmitsIstioExtensions(t *testing.T) {
 	ca, err := NewCA()
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func TestEnvoyBootstrapHasNothingOfIstio(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := Envoy(r, id)
+	text, err := EnvoyBootstrap(r, id)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestEnvoyBootstrapHasNothingOfIstio(t *testing.T) {
 }
 
 func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
-	text, err := Policy{Count: 3, Principal: true}.rules()
+	text, err := Policy{Count: 3, MatchPrincipal: true}.httpRules()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,10 +81,10 @@ func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
 	}
 }
 
-func TestEachPortIsTakenByTheControlPlane(t *testing.T) {
+func TestResourcesForEachPortProtocol(t *testing.T) {
 	for _, port := range []Port{HTTP, HTTP2, TCP} {
 		c := testConfig()
-		c.Port, c.Policy.Templates = port, true
+		c.Port, c.Policy.UsePathTemplates = port, true
 		r, err := c.Resources()
 		if err != nil {
 			t.Fatal(err)

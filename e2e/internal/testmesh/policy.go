@@ -15,22 +15,22 @@ type Policy struct {
 	Count int
 	// Templates makes the paths of the others templates that differ in the middle ("/{*}/cart-00017/{*}"): no index finds the
 	// few of them that may match, so they have to be tried one by one. Such a path as [TemplatePath] takes part of the way.
-	Templates bool
+	UsePathTemplates bool
 	// Principal makes the rules name the client's identity besides the method.
-	Principal bool
+	MatchPrincipal bool
 }
 
 // ClientSPIFFE is whom [Policy] lets in.
 const ClientSPIFFE = "spiffe://cluster.local/ns/default/sa/client"
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // rules is the RBAC that istiod makes of the policies for HTTP: one entry for each rule, in each dimension an "and" of "or"s.
-func (p Policy) rules() ([]byte, error) {
+func (p Policy) httpRules() ([]byte, error) {
 	return p.encode(func(i int, last bool) []any {
-		allOf := []any{anyOf(object{"header": object{"name": ":method", "string_match": object{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true}}})}
+		allOf := []any{anyOf(jsonObject{"header": jsonObject{"name": ":method", "string_match": jsonObject{"exact": cmp.Or(p.Method, "GET"), "ignore_case": true}}})}
 		if !last {
-			allOf = append(allOf, anyOf(p.elsewhere(i)))
+			allOf = append(allOf, anyOf(p.unmatchedPathRule(i)))
 		}
 		return allOf
 	})
@@ -38,14 +38,14 @@ func (p Policy) rules() ([]byte, error) {
 
 // tcpRules is the RBAC for a TCP port. A rule about methods or paths is left out there, so without Principal nobody is let in.
 func (p Policy) tcpRules() ([]byte, error) {
-	if !p.Principal {
+	if !p.MatchPrincipal {
 		return []byte("{}"), nil
 	}
-	return p.encode(func(int, bool) []any { return []any{object{"any": true}} })
+	return p.encode(func(int, bool) []any { return []any{jsonObject{"any": true}} })
 }
 
 func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error) {
-	policies := object{}
+	policies := jsonObject{}
 	n := max(p.Count, 1)
 	for i := range n {
 		name, client := "allow-get", ClientSPIFFE
@@ -53,33 +53,33 @@ func (p Policy) encode(permissions func(i int, last bool) []any) ([]byte, error)
 		if !last {
 			name, client = fmt.Sprintf("allow-%05d", i), fmt.Sprintf("spiffe://cluster.local/ns/default/sa/client-%d", i)
 		}
-		from := object{"any": true}
-		if p.Principal {
-			from = object{"or_ids": object{"ids": []any{object{"filter_state": object{
-				"key": "io.istio.peer_principal", "string_match": object{"exact": client}}}}}}
+		from := jsonObject{"any": true}
+		if p.MatchPrincipal {
+			from = jsonObject{"or_ids": jsonObject{"ids": []any{jsonObject{"filter_state": jsonObject{
+				"key": "io.istio.peer_principal", "string_match": jsonObject{"exact": client}}}}}}
 		}
-		policies["ns[default]-policy["+name+"]-rule[0]"] = object{
-			"permissions": []any{object{"and_rules": object{"rules": permissions(i, last)}}},
-			"principals":  []any{object{"and_ids": object{"ids": []any{from}}}},
+		policies["ns[default]-policy["+name+"]-rule[0]"] = jsonObject{
+			"permissions": []any{jsonObject{"and_rules": jsonObject{"rules": permissions(i, last)}}},
+			"principals":  []any{jsonObject{"and_ids": jsonObject{"ids": []any{from}}}},
 		}
 	}
-	return json.Marshal(object{"policies": policies})
+	return json.Marshal(jsonObject{"policies": policies})
 }
 
 // TemplatePath is a path that looks like those of [Policy.Templates].
 const TemplatePath = "/shop/cart-items/7"
 
 // elsewhere is a rule about a path that nobody asks for.
-func (p Policy) elsewhere(i int) object {
-	if !p.Templates {
-		return object{"url_path": object{"path": object{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}
+func (p Policy) unmatchedPathRule(i int) jsonObject {
+	if !p.UsePathTemplates {
+		return jsonObject{"url_path": jsonObject{"path": jsonObject{"exact": fmt.Sprintf("/elsewhere/%d", i)}}}
 	}
-	return object{"uri_template": object{"name": "uri-template", "typed_config": object{
+	return jsonObject{"uri_template": jsonObject{"name": "uri-template", "typed_config": jsonObject{
 		"@type":         "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig",
 		"path_template": fmt.Sprintf("/*/cart-%05d/*", i),
 	}}}
 }
 
-func anyOf(rule object) object {
-	return object{"or_rules": object{"rules": []any{rule}}}
+func anyOf(rule jsonObject) jsonObject {
+	return jsonObject{"or_rules": jsonObject{"rules": []any{rule}}}
 }

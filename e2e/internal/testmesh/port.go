@@ -8,7 +8,7 @@ import (
 )
 
 //go:embed testdata/tcp-chain.json
-var tcpChain string
+var tcpChainTemplate string
 
 // Port is the protocol that a service's port is declared as, by its name or appProtocol.
 type Port int
@@ -25,7 +25,7 @@ const (
 )
 
 // name puts the port's protocol into the names of chains and clusters.
-func (p Port) name(resources string) string {
+func (p Port) renameResources(resources string) string {
 	if p == TCP {
 		return strings.NewReplacer("|8080|http|", "|8080|tcp|", `"subset": "http"`, `"subset": "tcp"`).Replace(resources)
 	}
@@ -33,17 +33,17 @@ func (p Port) name(resources string) string {
 }
 
 // declare changes what istiod sends for an HTTP port into what it sends for another one.
-func (p Port) declare(r *Resources, policy Policy) error {
+func (p Port) applyProtocol(r *Resources, policy Policy) error {
 	switch p {
 	case HTTP2:
-		r.EachObject(declareHTTP2)
+		r.EachObject(enableHTTP2)
 	case TCP:
 		rules, err := policy.tcpRules()
 		if err != nil {
 			return err
 		}
-		var chain object
-		if err := json.Unmarshal([]byte(strings.Replace(tcpChain, `"@RULES@"`, string(rules), 1)), &chain); err != nil {
+		var chain jsonObject
+		if err := json.Unmarshal([]byte(strings.Replace(tcpChainTemplate, `"@RULES@"`, string(rules), 1)), &chain); err != nil {
 			return fmt.Errorf("testdata/tcp-chain.json: %w", err)
 		}
 		for _, l := range r.Listeners {
@@ -55,14 +55,14 @@ func (p Port) declare(r *Resources, policy Policy) error {
 	return nil
 }
 
-func declareHTTP2(o object) {
+func enableHTTP2(o jsonObject) {
 	switch {
 	case o["stat_prefix"] == "inbound_0.0.0.0_8080;":
-		o["http2_protocol_options"] = object{}
+		o["http2_protocol_options"] = jsonObject{}
 	case o["type"] == "EDS":
 		const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-		o["typed_extension_protocol_options"] = object{options: object{
-			"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}},
+		o["typed_extension_protocol_options"] = jsonObject{options: jsonObject{
+			"@type": "type.googleapis.com/" + options, "explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
 		}}
 	}
 }

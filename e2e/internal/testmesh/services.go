@@ -25,9 +25,9 @@ type Services struct {
 	// Count is how many there are; at most [MaxServices].
 	Count int
 	// Pod returns the address of a service's one pod.
-	Pod func(service int) netip.Addr
+	PodAddr func(service int) netip.Addr
 	// Vanilla leaves out what a stock Envoy does not know; see [Envoy].
-	Vanilla bool
+	StockEnvoy bool
 }
 
 // MaxServices is bounded by names of one length, and by the addresses of 10.96.0.0/12.
@@ -35,7 +35,7 @@ const MaxServices = 100_000
 
 // template is the name in testdata/waypoint.json. Names of services are as long, so that they can be exchanged within serialised
 // messages: to make each of 10,000 chains of JSON takes longer than to measure it.
-const template = "helloworld"
+const templateServiceName = "helloworld"
 
 // ServiceName is the name of a service in namespace default.
 func ServiceName(i int) string { return fmt.Sprintf("hello%05d", i) }
@@ -46,118 +46,118 @@ func ServiceVIP(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{byte(n >> 24), byte(n >> 16), byte(n >> 8), byte(n)}) //nolint:gosec // its bytes
 }
 
-func renamed(b []byte, i int) []byte {
-	return bytes.ReplaceAll(b, []byte(template), []byte(ServiceName(i)))
+func withServiceName(b []byte, i int) []byte {
+	return bytes.ReplaceAll(b, []byte(templateServiceName), []byte(ServiceName(i)))
 }
 
 // parts is what one service adds, serialised, under the template's name.
-type parts struct {
-	services Services
-	fixed    []*discoveryv3.Resource
-	main     *listenerv3.Listener // without its chains
-	ranges   *matcherv3.IPMatcher // one range
-	chain    []byte
-	cluster  *discoveryv3.Resource
-	endpoint object
+type serviceTemplate struct {
+	services        Services
+	sharedResources []*discoveryv3.Resource
+	mainListener    *listenerv3.Listener // without its chains
+	ipMatcher       *matcherv3.IPMatcher // one range
+	filterChain     []byte
+	cluster         *discoveryv3.Resource
+	endpoint        jsonObject
 }
 
 // Many is a set of resources for many services, of which some can be made again.
-type Many struct{ parts }
+type ServiceResources struct{ serviceTemplate }
 
 // Resources takes the template apart.
-func (s Services) Resources() (*Many, error) {
+func (s Services) Resources() (*ServiceResources, error) {
 	r, err := s.Config.Resources()
 	if err != nil {
 		return nil, err
 	}
-	if s.Vanilla {
-		withoutIstio(r, nil)
+	if s.StockEnvoy {
+		removeIstioExtensions(r, nil)
 	}
-	m := &Many{parts{services: s, main: &listenerv3.Listener{}, ranges: &matcherv3.IPMatcher{}}}
+	m := &ServiceResources{serviceTemplate{services: s, mainListener: &listenerv3.Listener{}, ipMatcher: &matcherv3.IPMatcher{}}}
 	for _, o := range r.Clusters {
-		one, err := resource(o, "name")
+		one, err := resourceFromJSON(o, "name")
 		if err != nil {
 			return nil, err
 		}
-		if strings.Contains(one.GetName(), template) {
+		if strings.Contains(one.GetName(), templateServiceName) {
 			m.cluster = one
 		} else {
-			m.fixed = append(m.fixed, one)
+			m.sharedResources = append(m.sharedResources, one)
 		}
 	}
 	for _, o := range r.Listeners {
-		one, err := resource(o, "name")
+		one, err := resourceFromJSON(o, "name")
 		if err != nil {
 			return nil, err
 		}
 		if one.GetName() != "main_internal" {
-			m.fixed = append(m.fixed, one)
+			m.sharedResources = append(m.sharedResources, one)
 			continue
 		}
-		if err := one.GetResource().UnmarshalTo(m.main); err != nil {
+		if err := one.GetResource().UnmarshalTo(m.mainListener); err != nil {
 			return nil, err
 		}
 	}
-	if m.cluster == nil || len(m.main.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
-		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", template)
+	if m.cluster == nil || len(m.mainListener.GetFilterChains()) != 1 || len(r.Endpoints) != 1 {
+		return nil, fmt.Errorf("testdata/waypoint.json is not about one service called %s", templateServiceName)
 	}
 	m.endpoint = r.Endpoints[0]
-	if m.chain, err = wire(m.main.GetFilterChains()[0]); err != nil {
+	if m.filterChain, err = marshalDeterministic(m.mainListener.GetFilterChains()[0]); err != nil {
 		return nil, err
 	}
-	m.main.FilterChains = nil
-	return m, m.main.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(m.ranges)
+	m.mainListener.FilterChains = nil
+	return m, m.mainListener.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig().UnmarshalTo(m.ipMatcher)
 }
 
 // wire serialises as istiod does.
-func wire(m proto.Message) ([]byte, error) {
+func marshalDeterministic(m proto.Message) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(m)
 }
 
 // Listener is main_internal with the services from 0 to count-1.
-func (m *Many) Listener(count int) (*discoveryv3.Resource, error) {
-	one := m.ranges.GetRangeMatchers()[0]
+func (m *ServiceResources) Listener(count int) (*discoveryv3.Resource, error) {
+	one := m.ipMatcher.GetRangeMatchers()[0]
 	ranges := &matcherv3.IPMatcher{}
-	raw, err := wire(one)
+	raw, err := marshalDeterministic(one)
 	if err != nil {
 		return nil, err
 	}
 	for i := range count {
 		r := &matcherv3.IPMatcher_IPRangeMatcher{}
-		if err := proto.Unmarshal(renamed(raw, i), r); err != nil {
+		if err := proto.Unmarshal(withServiceName(raw, i), r); err != nil {
 			return nil, err
 		}
 		r.GetRanges()[0].AddressPrefix = ServiceVIP(i).String()
 		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
 	}
-	l := proto.Clone(m.main).(*listenerv3.Listener)
+	l := proto.Clone(m.mainListener).(*listenerv3.Listener)
 	custom := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch()
-	packed, err := wire(ranges)
+	packed, err := marshalDeterministic(ranges)
 	if err != nil {
 		return nil, err
 	}
 	custom.TypedConfig = &anypb.Any{TypeUrl: custom.GetTypedConfig().GetTypeUrl(), Value: packed}
-	value, err := wire(l)
+	value, err := marshalDeterministic(l)
 	if err != nil {
 		return nil, err
 	}
 	chains := l.ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
 	for i := range count {
-		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType), renamed(m.chain, i))
+		value = protowire.AppendBytes(protowire.AppendTag(value, chains, protowire.BytesType), withServiceName(m.filterChain, i))
 	}
 	return &discoveryv3.Resource{Name: l.GetName(), Resource: &anypb.Any{TypeUrl: typeListener, Value: value}}, nil
 }
 
 // Cluster is the cluster of a service.
-func (m *Many) Cluster(i int) *discoveryv3.Resource {
+func (m *ServiceResources) Cluster(i int) *discoveryv3.Resource {
 	return &discoveryv3.Resource{
-		Name:     strings.ReplaceAll(m.cluster.GetName(), template, ServiceName(i)),
-		Resource: &anypb.Any{TypeUrl: typeCluster, Value: renamed(m.cluster.GetResource().GetValue(), i)},
+		Name:     strings.ReplaceAll(m.cluster.GetName(), templateServiceName, ServiceName(i)),
+		Resource: &anypb.Any{TypeUrl: typeCluster, Value: withServiceName(m.cluster.GetResource().GetValue(), i)},
 	}
 }
 
 // Clusters are those of the services from 0 to count-1.
-func (m *Many) Clusters(count int) []*discoveryv3.Resource {
+func (m *ServiceResources) Clusters(count int) []*discoveryv3.Resource {
 	out := make([]*discoveryv3.Resource, count)
 	for i := range out {
 		out[i] = m.Cluster(i)
@@ -166,28 +166,28 @@ func (m *Many) Clusters(count int) []*discoveryv3.Resource {
 }
 
 // Endpoints is the assignment of a service, with its pod at an address.
-func (m *Many) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
+func (m *ServiceResources) Endpoints(i int, pod netip.Addr) (*discoveryv3.Resource, error) {
 	text, err := json.Marshal(m.endpoint)
 	if err != nil {
 		return nil, err
 	}
-	s := strings.NewReplacer(template, ServiceName(i), m.services.Config.Pod.String(), pod.String()).Replace(string(text))
+	s := strings.NewReplacer(templateServiceName, ServiceName(i), m.services.Config.Pod.String(), pod.String()).Replace(string(text))
 	var a anypb.Any
 	if err := protojson.Unmarshal([]byte(s), &a); err != nil {
 		return nil, err
 	}
 	name, _ := m.endpoint["cluster_name"].(string)
-	return &discoveryv3.Resource{Name: strings.ReplaceAll(name, template, ServiceName(i)), Resource: &a}, nil
+	return &discoveryv3.Resource{Name: strings.ReplaceAll(name, templateServiceName, ServiceName(i)), Resource: &a}, nil
 }
 
 // Workload is the pod of a service.
-func (m *Many) Workload(i int) Workload {
+func (m *ServiceResources) Workload(i int) Workload {
 	name := ServiceName(i)
-	return Workload{Name: name + "-1", Address: m.services.Pod(i), Account: "helloworld", Canonical: name}
+	return Workload{Name: name + "-1", Address: m.services.PodAddr(i), ServiceAccount: "helloworld", CanonicalName: name}
 }
 
 // ControlPlane serves it all, and other workloads beside the pods.
-func (m *Many) ControlPlane(others ...Workload) (*ControlPlane, error) {
+func (m *ServiceResources) StartControlPlane(others ...Workload) (*ControlPlane, error) {
 	n := m.services.Count
 	if n > MaxServices {
 		return nil, fmt.Errorf("%d services; at most %d can be named", n, MaxServices)
@@ -196,23 +196,23 @@ func (m *Many) ControlPlane(others ...Workload) (*ControlPlane, error) {
 	if err != nil {
 		return nil, err
 	}
-	all := append(m.fixed, l) //nolint:gocritic // m.fixed is not used again
+	all := append(m.sharedResources, l) //nolint:gocritic // m.fixed is not used again
 	all = append(all, m.Clusters(n)...)
 	for i := range n {
-		e, err := m.Endpoints(i, m.services.Pod(i))
+		e, err := m.Endpoints(i, m.services.PodAddr(i))
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, e)
 		others = append(others, m.Workload(i))
 	}
-	return serve(append(all, workloadResources(others)...))
+	return startControlPlane(append(all, workloadResources(others)...))
 }
 
 // Add is what istiod pushes when service i is new, of services from 0 to i: all of the services' clusters, the whole of
 // main_internal, the pod as a workload. The endpoints are asked for.
-func (m *Many) Add(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
-	e, err := m.Endpoints(i, m.services.Pod(i))
+func (m *ServiceResources) PrepareAdd(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
+	e, err := m.Endpoints(i, m.services.PodAddr(i))
 	if err != nil {
 		return nil, err
 	}
@@ -226,38 +226,38 @@ func (m *Many) Add(p *ControlPlane, i int) ([]*discoveryv3.Resource, error) {
 
 // EnvoyADS makes a bootstrap for a stock Envoy that gets listeners, clusters and endpoints from a control plane, whose resources
 // must be vanilla ones. id is the proxy's identity.
-func EnvoyADS(control string, id *Identity) ([]byte, error) {
+func EnvoyADSBootstrap(control string, id *Identity) ([]byte, error) {
 	at, err := netip.ParseAddrPort(control)
 	if err != nil {
 		return nil, err
 	}
-	ads := object{"ads": object{}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"}
-	return json.Marshal(object{
-		"node":                 object{"id": "bench", "cluster": "bench"},
-		"bootstrap_extensions": internalListeners(),
-		"dynamic_resources": object{
-			"ads_config": object{
+	ads := jsonObject{"ads": jsonObject{}, "initial_fetch_timeout": "0s", "resource_api_version": "V3"}
+	return json.Marshal(jsonObject{
+		"node":                 jsonObject{"id": "bench", "cluster": "bench"},
+		"bootstrap_extensions": internalListenerExtension(),
+		"dynamic_resources": jsonObject{
+			"ads_config": jsonObject{
 				"api_type": "DELTA_GRPC", "transport_api_version": "V3", "set_node_on_first_message_only": true,
-				"grpc_services": []any{object{"envoy_grpc": object{"cluster_name": "control"}}},
+				"grpc_services": []any{jsonObject{"envoy_grpc": jsonObject{"cluster_name": "control"}}},
 			},
 			"cds_config": ads, "lds_config": ads,
 		},
-		"static_resources": object{
-			"secrets":  secrets(id),
+		"static_resources": jsonObject{
+			"secrets":  staticSecrets(id),
 			"clusters": []any{grpcCluster("control", at)},
 		},
 	})
 }
 
 // grpcCluster is a cluster of one server, in plaintext.
-func grpcCluster(name string, at netip.AddrPort) object {
-	return object{
+func grpcCluster(name string, at netip.AddrPort) jsonObject {
+	return jsonObject{
 		"name": name, "type": "STATIC", "connect_timeout": "5s",
-		"load_assignment": object{"cluster_name": name, "endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
-			"address": object{"socket_address": object{"address": at.Addr().String(), "port_value": at.Port()}}}}}}}},
-		"typed_extension_protocol_options": object{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": object{
+		"load_assignment": jsonObject{"cluster_name": name, "endpoints": []any{jsonObject{"lb_endpoints": []any{jsonObject{"endpoint": jsonObject{
+			"address": jsonObject{"socket_address": jsonObject{"address": at.Addr().String(), "port_value": at.Port()}}}}}}}},
+		"typed_extension_protocol_options": jsonObject{"envoy.extensions.upstreams.http.v3.HttpProtocolOptions": jsonObject{
 			"@type":                "type.googleapis.com/envoy.extensions.upstreams.http.v3.HttpProtocolOptions",
-			"explicit_http_config": object{"http2_protocol_options": object{}},
+			"explicit_http_config": jsonObject{"http2_protocol_options": jsonObject{}},
 		}},
 	}
 }

@@ -13,7 +13,7 @@ import (
 // sampled: the loggers of each place, and the tracer with its cluster.
 //
 //go:embed testdata/telemetry.json
-var telemetry string
+var telemetryTemplate string
 
 // CollectorPort is the port of the Zipkin collector.
 const CollectorPort = 9411
@@ -25,26 +25,26 @@ type Telemetry struct {
 	// Collector gets a span of each request, in Zipkin's JSON on CollectorPort; not valid: there is no tracer.
 	Collector netip.Addr
 	// Sampled is the percentage of requests that have a span; 0: all of them.
-	Sampled float64
+	SamplePercent float64
 	// Silent takes the metrics away.
-	Silent bool
+	DisableMetrics bool
 }
 
 // Percent is the percentage of requests that have a span, if there is a collector.
-func (t Telemetry) Percent() float64 {
-	if t.Sampled == 0 {
+func (t Telemetry) EffectiveSamplePercent() float64 {
+	if t.SamplePercent == 0 {
 		return 100
 	}
-	return t.Sampled
+	return t.SamplePercent
 }
 
 // add changes resources without telemetry into what istiod sends with it.
-func (t Telemetry) add(r *Resources) error {
+func (t Telemetry) apply(r *Resources) error {
 	var parts struct {
 		AccessLog struct{ Request, Listener, Terminate, Originate []any } `json:"access_log"`
-		Tracing   struct{ Provider, Cluster, Endpoints object }           `json:"tracing"`
+		Tracing   struct{ Provider, Cluster, Endpoints jsonObject }       `json:"tracing"`
 	}
-	text := strings.ReplaceAll(telemetry, "@COLLECTOR@", t.Collector.String())
+	text := strings.ReplaceAll(telemetryTemplate, "@COLLECTOR@", t.Collector.String())
 	if err := json.Unmarshal([]byte(text), &parts); err != nil {
 		return fmt.Errorf("testdata/telemetry.json: %w", err)
 	}
@@ -52,7 +52,7 @@ func (t Telemetry) add(r *Resources) error {
 		for _, l := range r.Listeners {
 			l["access_log"] = parts.AccessLog.Listener
 		}
-		r.EachObject(func(o object) {
+		r.EachObject(func(o jsonObject) {
 			switch prefix, _ := o["stat_prefix"].(string); {
 			case prefix == "connect_terminate":
 				o["access_log"] = parts.AccessLog.Terminate
@@ -63,20 +63,20 @@ func (t Telemetry) add(r *Resources) error {
 			}
 		})
 	}
-	if t.Silent {
-		r.EachObject(func(o object) {
+	if t.DisableMetrics {
+		r.EachObject(func(o jsonObject) {
 			for _, key := range []string{"filters", "http_filters"} {
 				if list, ok := o[key].([]any); ok {
-					o[key] = slices.DeleteFunc(list, func(f any) bool { return f.(object)["name"] == "istio.stats" })
+					o[key] = slices.DeleteFunc(list, func(f any) bool { return f.(jsonObject)["name"] == "istio.stats" })
 				}
 			}
 		})
 	}
 	if t.Collector.IsValid() {
-		r.EachObject(func(o object) {
-			if tracing, ok := o["tracing"].(object); ok {
+		r.EachObject(func(o jsonObject) {
+			if tracing, ok := o["tracing"].(jsonObject); ok {
 				tracing["provider"] = parts.Tracing.Provider
-				tracing["random_sampling"] = object{"value": t.Percent()}
+				tracing["random_sampling"] = jsonObject{"value": t.EffectiveSamplePercent()}
 			}
 		})
 		r.Clusters = append(r.Clusters, parts.Tracing.Cluster)

@@ -17,9 +17,9 @@ import (
 const Version = "3.6.1"
 
 // sum is the SHA-256 of the jar. Maven checks what the repository says of a file; this checks that it still says what it did.
-const sum = "981b1de6139b4f8f787a909c308028732f9713ae5284353d2a5aa404d1094775"
+const jarChecksum = "981b1de6139b4f8f787a909c308028732f9713ae5284353d2a5aa404d1094775"
 
-const name = "zipkin-server-" + Version + "-slim.jar"
+const jarName = "zipkin-server-" + Version + "-slim.jar"
 
 // Jar returns the path of the Zipkin server's jar. The first call downloads it
 // (84 MB) with Maven into the user's cache directory.
@@ -34,7 +34,7 @@ func Jar(ctx context.Context) (string, error) {
 		return "", err
 	}
 	dir := filepath.Join(cache, "gowaypoint", "zipkin-"+Version)
-	path := filepath.Join(dir, name)
+	path := filepath.Join(dir, jarName)
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
 		return path, err
 	}
@@ -52,13 +52,13 @@ func Jar(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("maven does not get %s: %w\n%s", artifact, err, out)
 	}
-	if err := check(filepath.Join(tmp, name)); err != nil {
+	if err := verifyChecksum(filepath.Join(tmp, jarName)); err != nil {
 		return "", err
 	}
-	return path, os.Rename(filepath.Join(tmp, name), path)
+	return path, os.Rename(filepath.Join(tmp, jarName), path)
 }
 
-func check(path string) error {
+func verifyChecksum(path string) error {
 	f, err := os.Open(path) //nolint:gosec // our own download
 	if err != nil {
 		return err
@@ -68,8 +68,8 @@ func check(path string) error {
 	if _, err := io.Copy(h, f); err != nil {
 		return err
 	}
-	if got := hex.EncodeToString(h.Sum(nil)); got != sum {
-		return fmt.Errorf("%s has SHA-256 %s, want %s: it is not the jar that was pinned", name, got, sum)
+	if got := hex.EncodeToString(h.Sum(nil)); got != jarChecksum {
+		return fmt.Errorf("%s has SHA-256 %s, want %s: it is not the jar that was pinned", jarName, got, jarChecksum)
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ type Server struct {
 	exited chan struct{}
 }
 
-var serving = regexp.MustCompile(`Serving HTTP at \S+ - (http://\S+?)/\s`)
+var readyLinePattern = regexp.MustCompile(`Serving HTTP at \S+ - (http://\S+?)/\s`)
 
 // Start runs a server on a free port of 127.0.0.1 and returns when it answers, ten seconds later on a small machine.
 func Start(ctx context.Context) (*Server, error) {
@@ -56,7 +56,7 @@ func Start(ctx context.Context) (*Server, error) {
 	for {
 		text, err := os.ReadFile(path) //nolint:gosec // our own
 		if err == nil {
-			if found := serving.FindSubmatch(append(text, ' ')); found != nil {
+			if found := readyLinePattern.FindSubmatch(append(text, ' ')); found != nil {
 				s.URL = string(found[1])
 				return s, nil
 			}

@@ -35,7 +35,7 @@ var (
 )
 
 // local tells ztunnel what istiod would: the client, the waypoint, and a service that has it.
-const local = `
+const localConfigTemplate = `
 workloads:
 - {uid: Kubernetes//Pod/default/client-1, name: client-1, namespace: default, trustDomain: cluster.local, serviceAccount: client, workloadIps: [%[1]s], protocol: HBONE, node: lab, services: {}}
 - {uid: Kubernetes//Pod/default/waypoint-1, name: waypoint-1, namespace: default, trustDomain: cluster.local, serviceAccount: waypoint, workloadIps: [%[2]s], protocol: HBONE, node: lab, services: {}}
@@ -64,7 +64,7 @@ func NewClient(ctx context.Context, binary string, ca *testmesh.CA, service neti
 		return c, err
 	}
 	err = c.Do(func() error {
-		return errors.Join(netns.Alone(clientIP), netns.Address("lo", netip.PrefixFrom(waypointIP, 32)), netns.Address("lo", netip.PrefixFrom(istiodIP, 32)))
+		return errors.Join(netns.AddIsolatedLink(clientIP), netns.AddAddress("lo", netip.PrefixFrom(waypointIP, 32)), netns.AddAddress("lo", netip.PrefixFrom(istiodIP, 32)))
 	})
 	if err != nil {
 		return c, err
@@ -79,11 +79,11 @@ func NewClient(ctx context.Context, binary string, ca *testmesh.CA, service neti
 	if err != nil {
 		return c, err
 	}
-	c.serving.Go(func() { c.carry(out, waypoint) })
+	c.serving.Go(func() { c.relay(out, waypoint) })
 	c.ztunnel, err = Start(ctx, c.Namespace, Config{
 		Binary: binary, Namespace: "default", Pod: "client-1", ServiceAccount: "client", Node: "lab", IP: clientIP.Addr(),
-		Istiod: istiod, RootPEM: ca.RootPEM, Token: "nobody looks at it", Dir: c.dir, Log: filepath.Join(c.dir, "log"),
-		Local: strings.TrimSpace(fmt.Sprintf(local, clientIP.Addr(), waypointIP, service.Addr(), service.Port(), waypointPort)),
+		Istiod: istiod, RootPEM: ca.RootPEM, Token: "nobody looks at it", Dir: c.dir, LogFile: filepath.Join(c.dir, "log"),
+		LocalConfig: strings.TrimSpace(fmt.Sprintf(localConfigTemplate, clientIP.Addr(), waypointIP, service.Addr(), service.Port(), waypointPort)),
 	})
 	return c, err
 }
@@ -97,14 +97,14 @@ func (c *Client) listen(a netip.AddrPort) (net.Listener, error) {
 }
 
 // carry takes connections out of the namespace.
-func (c *Client) carry(l net.Listener, to string) {
+func (c *Client) relay(l net.Listener, target string) {
 	for {
 		in, err := l.Accept()
 		if err != nil {
 			return // closed
 		}
 		c.serving.Go(func() {
-			out, err := net.Dial("tcp", to)
+			out, err := net.Dial("tcp", target)
 			if err != nil {
 				_ = in.Close() // as the waypoint, if it is not there
 				return

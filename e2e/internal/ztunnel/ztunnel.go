@@ -28,7 +28,7 @@ import (
 )
 
 // Env is the variable with the absolute path of a ztunnel.
-const Env = "GOWAYPOINT_LAB_ZTUNNEL"
+const BinaryEnvVar = "GOWAYPOINT_LAB_ZTUNNEL"
 
 // Config says for whom a ztunnel works.
 type Config struct {
@@ -41,54 +41,54 @@ type Config struct {
 	RootPEM []byte // of the mesh
 	Token   string // of the service account, for the audience istio-ca
 	// Local is a configuration in ztunnel's own format, which takes the place of what istiod would send.
-	Local string
+	LocalConfig string
 	// Dir gets ztunnel's files, and Log what it prints.
-	Dir, Log string
+	Dir, LogFile string
 }
 
 // Process is a ztunnel that runs.
 type Process struct {
-	inside *netns.Namespace
-	cmd    *exec.Cmd
-	log    string
-	done   chan struct{}
+	namespace *netns.Namespace
+	cmd       *exec.Cmd
+	logFile   string
+	done      chan struct{}
 }
 
 // ready is how long a ztunnel may take until it is.
-const ready = time.Minute
+const readyTimeout = time.Minute
 
 // Start redirects the traffic of a namespace, starts a ztunnel in it, and waits until it is ready.
-func Start(ctx context.Context, inside *netns.Namespace, c Config) (*Process, error) {
+func Start(ctx context.Context, namespace *netns.Namespace, c Config) (*Process, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, err
 	}
 	root, token, local := filepath.Join(c.Dir, "root.pem"), filepath.Join(c.Dir, "token"), filepath.Join(c.Dir, "local.yaml")
-	log, err := os.Create(c.Log)
+	log, err := os.Create(c.LogFile)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = log.Close() }() // the process has its own
 	if err := errors.Join(os.WriteFile(root, c.RootPEM, 0o600), os.WriteFile(token, []byte(c.Token), 0o600),
-		os.WriteFile(local, []byte(c.Local), 0o600)); err != nil {
+		os.WriteFile(local, []byte(c.LocalConfig), 0o600)); err != nil {
 		return nil, err
 	}
 	istiod := "https://" + c.Istiod.String()
-	p := &Process{inside: inside, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), log: c.Log, done: make(chan struct{})} //nolint:gosec,noctx // the user's; Stop ends it
+	p := &Process{namespace: namespace, cmd: exec.Command(c.Binary, "proxy", "ztunnel"), logFile: c.LogFile, done: make(chan struct{})} //nolint:gosec,noctx // the user's; Stop ends it
 	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = c.Dir, log, log
 	p.cmd.Env = []string{
 		"PROXY_MODE=dedicated", "PROXY_WORKLOAD_INFO=" + c.Namespace + "/" + c.Pod + "/" + c.ServiceAccount,
-		fmt.Sprint("PACKET_MARK=", ownMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
+		fmt.Sprint("PACKET_MARK=", ztunnelMark), "IPV6_ENABLED=false", "ZTUNNEL_WORKER_THREADS=2",
 		`PROXY_CONFIG={"proxyMetadata": {"DNS_CAPTURE": "false"}}`,
 		"NODE_NAME=" + c.Node, "POD_NAME=" + c.Pod, "POD_NAMESPACE=" + c.Namespace, "SERVICE_ACCOUNT=" + c.ServiceAccount, "INSTANCE_IP=" + c.IP.String(), "NETWORK=" + c.Network,
 		"CA_ADDRESS=" + istiod, "CA_ROOT_CA=" + root, "XDS_ROOT_CA=" + root, "AUTH_TOKEN=" + token,
 		"ALT_XDS_HOSTNAME=istiod.istio-system.svc", "ALT_CA_HOSTNAME=istiod.istio-system.svc",
 	}
-	if c.Local == "" {
+	if c.LocalConfig == "" {
 		p.cmd.Env = append(p.cmd.Env, "XDS_ADDRESS="+istiod)
 	} else {
 		p.cmd.Env = append(p.cmd.Env, "XDS_ADDRESS=", "LOCAL_XDS_PATH="+local)
 	}
-	if err := inside.Do(func() error { return errors.Join(capture(c.Istiod.Addr()), p.cmd.Start()) }); err != nil {
+	if err := namespace.Do(func() error { return errors.Join(redirectTraffic(c.Istiod.Addr()), p.cmd.Start()) }); err != nil {
 		return nil, fmt.Errorf("ztunnel of %s: %w", c.Pod, err)
 	}
 	go func() {
@@ -103,10 +103,10 @@ func Start(ctx context.Context, inside *netns.Namespace, c Config) (*Process, er
 }
 
 func (p *Process) awaitReady(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, ready)
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for {
-		_, err := p.get(ctx, "http://127.0.0.1:15021/healthz/ready")
+		_, err := p.httpGet(ctx, "http://127.0.0.1:15021/healthz/ready")
 		if err == nil {
 			return nil
 		}
@@ -133,44 +133,44 @@ func (p *Process) Stop() {
 
 // Log is what it has printed.
 func (p *Process) Log() string {
-	text, err := os.ReadFile(p.log)
+	text, err := os.ReadFile(p.logFile)
 	if err != nil {
 		return err.Error()
 	}
 	return string(text)
 }
 
-func (p *Process) get(ctx context.Context, url string) ([]byte, error) {
+func (p *Process) httpGet(ctx context.Context, url string) ([]byte, error) {
 	client := http.Client{Timeout: 5 * time.Second, Transport: &http.Transport{
 		DisableKeepAlives: true,
-		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return p.inside.Dial(ctx, address) },
+		DialContext:       func(ctx context.Context, _, address string) (net.Conn, error) { return p.namespace.Dial(ctx, address) },
 	}}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return nil, err
 	}
-	answer, err := client.Do(r)
+	resp, err := client.Do(r)
 	if err != nil {
 		return nil, err
 	}
-	text, err := io.ReadAll(answer.Body)
-	if answer.StatusCode != http.StatusOK {
-		err = errors.Join(err, errors.New(answer.Status))
+	text, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		err = errors.Join(err, errors.New(resp.Status))
 	}
-	return text, errors.Join(err, answer.Body.Close())
+	return text, errors.Join(err, resp.Body.Close())
 }
 
 // opened is a line of ztunnel's metrics for connections that it took in over HBONE, with the client's identity.
-var opened = regexp.MustCompile(`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
+var openedMetricPattern = regexp.MustCompile(`(?m)^istio_tcp_connections_opened_total\{reporter="destination",.*source_principal="(spiffe://[^"]+)".*connection_security_policy="mutual_tls"`)
 
 // Peers returns the identities that have opened tunnels to the pod, each once.
-func (p *Process) Peers() ([]string, error) {
-	text, err := p.get(context.Background(), "http://127.0.0.1:15020/metrics")
+func (p *Process) PeerIdentities() ([]string, error) {
+	text, err := p.httpGet(context.Background(), "http://127.0.0.1:15020/metrics")
 	if err != nil {
 		return nil, err
 	}
 	var ids []string
-	for _, found := range opened.FindAllSubmatch(text, -1) {
+	for _, found := range openedMetricPattern.FindAllSubmatch(text, -1) {
 		ids = append(ids, string(found[1]))
 	}
 	slices.Sort(ids)
@@ -179,15 +179,15 @@ func (p *Process) Peers() ([]string, error) {
 
 // ownMark is on all packets of ztunnel itself, and inMark on connections that it has taken in: by these the rules tell the rest.
 const (
-	ownMark  = 0x539
-	inMark   = 0x111
-	markMask = 0xfff
-	inTable  = 100
+	ztunnelMark  = 0x539
+	inboundMark  = 0x111
+	markMask     = 0xfff
+	inboundTable = 100
 )
 
 // rules lead what a pod sends, and what comes for it, through the ztunnel beside it. They are those that Istio's CNI makes in a pod, and one for the
 // control plane, which ztunnel asks without marks.
-const rules = `*mangle
+const iptablesRules = `*mangle
 -A PREROUTING -m mark --mark 0x539/0xfff -j CONNMARK --set-xmark 0x111/0xfff
 -A OUTPUT -m connmark --mark 0x111/0xfff -j CONNMARK --restore-mark --nfmask 0xffffffff --ctmask 0xffffffff
 COMMIT
@@ -201,9 +201,9 @@ COMMIT
 `
 
 // capture makes the current network namespace lead its traffic to ztunnel. It may be called again.
-func capture(controlPlane netip.Addr) error {
+func redirectTraffic(controlPlane netip.Addr) error {
 	restore := exec.Command("iptables-restore") //nolint:noctx // it takes milliseconds
-	restore.Stdin = strings.NewReader(fmt.Sprintf(rules, controlPlane))
+	restore.Stdin = strings.NewReader(fmt.Sprintf(iptablesRules, controlPlane))
 	if out, err := restore.CombinedOutput(); err != nil {
 		return fmt.Errorf("iptables-restore (Debian: package iptables): %w: %s", err, bytes.TrimSpace(out))
 	}
@@ -213,12 +213,12 @@ func capture(controlPlane netip.Addr) error {
 		return err
 	}
 	rule, mask := netlink.NewRule(), uint32(markMask)
-	rule.Priority, rule.Mark, rule.Mask, rule.Table = 32764, inMark, &mask, inTable
+	rule.Priority, rule.Mark, rule.Mask, rule.Table = 32764, inboundMark, &mask, inboundTable
 	if err := netlink.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}
 	return netlink.RouteReplace(&netlink.Route{
 		LinkIndex: lo.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)},
-		Table: inTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+		Table: inboundTable, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
 	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // What a pod sends to a service comes to ztunnel, which learns where it was to go. It needs no ztunnel, but root and iptables.
-func TestCapture(t *testing.T) {
+func TestRedirectKeepsOriginalDestination(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("CI has to run this as root: it makes network namespaces")
@@ -28,7 +28,9 @@ func TestCapture(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = pod.Close() }()
-	if err := pod.Do(func() error { return errors.Join(netns.Alone(clientIP), capture(istiodIP), capture(istiodIP)) }); err != nil {
+	if err := pod.Do(func() error {
+		return errors.Join(netns.AddIsolatedLink(clientIP), redirectTraffic(istiodIP), redirectTraffic(istiodIP))
+	}); err != nil {
 		t.Fatal(err)
 	}
 	l, err := pod.Listen("0.0.0.0:15001")
@@ -42,12 +44,12 @@ func TestCapture(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-	taken, err := l.Accept()
+	accepted, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer func() { _ = taken.Close() }()
-	raw, err := taken.(*net.TCPConn).SyscallConn()
+	defer func() { _ = accepted.Close() }()
+	raw, err := accepted.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -57,11 +57,11 @@ func run(ctx context.Context, args []string) error {
 func serve(ctx context.Context) error {
 	mux := http.NewServeMux()
 	for _, path := range []string{"/hello", "/anything", "/productpage", "/reviews/"} {
-		mux.HandleFunc(path, hello)
+		mux.HandleFunc(path, handleHello)
 	}
 	mux.Handle("/websocket", websocket.Server{Handler: func(c *websocket.Conn) { _, _ = io.Copy(c, c) }}) // until the client leaves
 	server := &http.Server{Addr: ":" + cmp.Or(os.Getenv("PORT"), "5000"), Handler: mux, ReadHeaderTimeout: 5 * time.Second}
-	go echo(":5001")
+	go serveTCPEcho(":5001")
 	go serveGRPC(":5002")
 	log.Printf("version %s serves on %s", os.Getenv("SERVICE_VERSION"), server.Addr)
 	go func() {
@@ -79,7 +79,7 @@ func serve(ctx context.Context) error {
 
 // hello answers with the version, then the request line and headers as they
 // arrived, one per line.
-func hello(w http.ResponseWriter, r *http.Request) {
+func handleHello(w http.ResponseWriter, r *http.Request) {
 	// The body is not read, so a client can wait for the answer first.
 	fmt.Fprintf(w, "Hello version: %s, instance: %s\n", os.Getenv("SERVICE_VERSION"), os.Getenv("HOSTNAME"))
 	if wait, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil {
@@ -91,7 +91,7 @@ func hello(w http.ResponseWriter, r *http.Request) {
 }
 
 // echo sends back what each connection brings.
-func echo(address string) {
+func serveTCPEcho(address string) {
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		log.Fatal(err)

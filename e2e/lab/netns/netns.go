@@ -22,11 +22,11 @@ type Namespace struct{ file *os.File }
 // New makes an empty one.
 func New() (*Namespace, error) {
 	var n *Namespace
-	err := away(func() error {
+	err := runAndRestoreNetns(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("making a network namespace: %w", err)
 		}
-		file, err := os.Open(current)
+		file, err := os.Open(threadNetnsPath)
 		n = &Namespace{file}
 		return err
 	})
@@ -34,15 +34,15 @@ func New() (*Namespace, error) {
 }
 
 // current is the namespace of the thread that opens it.
-const current = "/proc/thread-self/ns/net"
+const threadNetnsPath = "/proc/thread-self/ns/net"
 
 // away calls f on a thread that may go to another namespace, and brings it back. A thread that ended instead would take those
 // processes with it that it had started to die with it (Pdeathsig).
-func away(f func() error) error {
+func runAndRestoreNetns(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
 		runtime.LockOSThread()
-		home, err := os.Open(current)
+		home, err := os.Open(threadNetnsPath)
 		if err != nil {
 			done <- err
 			return
@@ -66,7 +66,7 @@ func (n *Namespace) Close() error { return n.file.Close() }
 // processes started by f itself (not by goroutines that it starts) belong to
 // it.
 func (n *Namespace) Do(f func() error) error {
-	return away(func() error {
+	return runAndRestoreNetns(func() error {
 		if err := unix.Setns(n.Fd(), unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("entering a network namespace: %w", err)
 		}
@@ -102,7 +102,7 @@ func (n *Namespace) DialWith(ctx context.Context, dialer *net.Dialer, address st
 }
 
 // Up switches an interface of the current namespace on.
-func Up(name string) error {
+func SetLinkUp(name string) error {
 	link, err := netlink.LinkByName(name)
 	if err == nil {
 		err = netlink.LinkSetUp(link)
@@ -111,7 +111,7 @@ func Up(name string) error {
 }
 
 // Address gives an interface of the current namespace an address.
-func Address(name string, prefix netip.Prefix) error {
+func AddAddress(name string, prefix netip.Prefix) error {
 	link, err := netlink.LinkByName(name)
 	if err != nil {
 		return err
@@ -124,13 +124,13 @@ func Address(name string, prefix netip.Prefix) error {
 // Alone gives the current namespace an address on an interface that leads
 // nowhere, with a route for everything: what is sent elsewhere can be
 // redirected, and else is lost.
-func Alone(prefix netip.Prefix) error {
+func AddIsolatedLink(prefix netip.Prefix) error {
 	const name, other = "eth0", "nowhere"
 	link := &netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: name}, PeerName: other}
 	if err := netlink.LinkAdd(link); err != nil {
 		return err
 	}
-	if err := errors.Join(Up("lo"), Address(name, prefix), Up(other), Up(name)); err != nil {
+	if err := errors.Join(SetLinkUp("lo"), AddAddress(name, prefix), SetLinkUp(other), SetLinkUp(name)); err != nil {
 		return err
 	}
 	return netlink.RouteAdd(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: &net.IPNet{IP: net.IPv4zero, Mask: net.CIDRMask(0, 32)}})

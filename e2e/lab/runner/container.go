@@ -26,17 +26,17 @@ type container struct {
 	pod  *pod
 	spec *corev1.Container
 
-	process     *process
-	since       time.Time // of the process or, without one, of its end
-	started     bool      // the startup probe has succeeded
-	ready       bool
-	restarts    int32
-	last        *corev1.ContainerStateTerminated
-	failure     string                        // why it could not be started
-	pullFailure *corev1.ContainerStateWaiting // set if the image cannot be pulled
+	process         *process
+	stateSince      time.Time // of the process or, without one, of its end
+	started         bool      // the startup probe has succeeded
+	ready           bool
+	restarts        int32
+	lastTermination *corev1.ContainerStateTerminated
+	startError      string                        // why it could not be started
+	pullFailure     *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
-func (c *container) root() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
+func (c *container) rootDir() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
 
 // supervise runs the container, again and again as the pod's restart policy
 // says, until the pod is to stop.
@@ -47,11 +47,11 @@ func (c *container) supervise(ctx context.Context) {
 	for backoff := firstBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		code, err := c.runOnce(ctx)
 		if err != nil {
-			c.pod.r.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
+			c.pod.runner.Logf("pod %s/%s: container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		}
-		policy := c.pod.facts().pod.Spec.RestartPolicy
-		again := policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
-		if !again {
+		policy := c.pod.snapshot().pod.Spec.RestartPolicy
+		restart := policy == corev1.RestartPolicyAlways || policy == corev1.RestartPolicyOnFailure && (code != 0 || err != nil)
+		if !restart {
 			select {
 			case <-ctx.Done():
 			case <-c.pod.stopped:
@@ -85,7 +85,7 @@ func (c *container) pull(ctx context.Context) bool {
 			return true
 		}
 	}
-	image, err := c.pod.r.image(c.spec.Image)
+	image, err := c.pod.runner.image(c.spec.Image)
 	if err == nil {
 		return wait(time.After(image.PullTime))
 	}
@@ -93,7 +93,7 @@ func (c *container) pull(ctx context.Context) bool {
 		c.pod.mu.Lock()
 		c.pullFailure = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
 		c.pod.mu.Unlock()
-		c.pod.notify()
+		c.pod.notifyStatusChanged()
 	}
 	fail("ErrImagePull", err.Error())
 	if wait(time.After(firstBackoff)) {
@@ -108,39 +108,39 @@ func (c *container) pull(ctx context.Context) bool {
 func (c *container) runOnce(ctx context.Context) (code int, err error) {
 	p, err := c.start()
 	c.pod.mu.Lock()
-	c.process, c.since, c.failure = p, time.Now(), ""
+	c.process, c.stateSince, c.startError = p, time.Now(), ""
 	if err != nil {
-		c.failure = err.Error()
+		c.startError = err.Error()
 	}
 	c.pod.mu.Unlock()
-	c.pod.notify()
+	c.pod.notifyStatusChanged()
 	if err != nil {
 		return 0, err
 	}
 
 	probing, cancel := context.WithCancel(ctx)
 	defer cancel()
-	unhealthy := c.probe(probing)
+	unhealthy := c.startProbes(probing)
 	var exit Exit
 	select {
 	case <-p.done:
 	case <-ctx.Done():
 		p.kill()
 	case err = <-unhealthy:
-		c.pod.r.Logf("pod %s/%s: restarting container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
+		c.pod.runner.Logf("pod %s/%s: restarting container %s: %v", c.pod.namespace, c.pod.name, c.spec.Name, err)
 		c.terminate(p, time.Duration(corev1.DefaultTerminationGracePeriodSeconds)*time.Second)
 	case <-c.pod.stopped:
 		began := time.Now()
 		c.pod.mu.Lock()
-		grace := c.pod.grace
+		grace := c.pod.gracePeriod
 		c.pod.mu.Unlock()
 		c.terminate(p, grace)
-		exit = Exit{Asked: began, Took: time.Since(began)}
+		exit = Exit{SignaledAt: began, ShutdownTime: time.Since(began)}
 	}
 	<-p.done
-	exit.Code = p.code
-	c.ended(exit)
-	return p.code, err
+	exit.Code = p.exitCode
+	c.recordExit(exit)
+	return p.exitCode, err
 }
 
 // terminate asks the process to end, and ends it when the grace period is over.
@@ -154,43 +154,43 @@ func (c *container) terminate(p *process, grace time.Duration) {
 }
 
 // ended records the end of the process.
-func (c *container) ended(exit Exit) {
+func (c *container) recordExit(exit Exit) {
 	now := time.Now()
 	if c == c.pod.containers[0] {
-		c.pod.r.mu.Lock()
-		c.pod.r.past[c.pod.namespace+"/"+c.pod.name] = exit
-		c.pod.r.mu.Unlock()
+		c.pod.runner.mu.Lock()
+		c.pod.runner.lastExits[c.pod.namespace+"/"+c.pod.name] = exit
+		c.pod.runner.mu.Unlock()
 	}
 	c.pod.mu.Lock()
 	reason := "Completed"
 	if exit.Code != 0 {
 		reason = "Error"
 	}
-	c.last = &corev1.ContainerStateTerminated{
+	c.lastTermination = &corev1.ContainerStateTerminated{
 		ExitCode: int32(exit.Code), Reason: reason,
-		StartedAt: metav1.NewTime(c.since), FinishedAt: metav1.NewTime(now),
+		StartedAt: metav1.NewTime(c.stateSince), FinishedAt: metav1.NewTime(now),
 	}
-	c.process, c.since, c.started, c.ready = nil, now, false, false
+	c.process, c.stateSince, c.started, c.ready = nil, now, false, false
 	c.pod.mu.Unlock()
-	c.pod.notify()
+	c.pod.notifyStatusChanged()
 }
 
 // probe runs the container's probes and keeps its readiness. The channel
 // yields the reason when the container has to be restarted.
-func (c *container) probe(ctx context.Context) <-chan error {
+func (c *container) startProbes(ctx context.Context) <-chan error {
 	restart := make(chan error, 1)
-	giveUp := func(err error) {
+	requestRestart := func(err error) {
 		select {
 		case restart <- err:
 		default:
 		}
 	}
-	ip := c.pod.facts().podIP.String()
+	ip := c.pod.snapshot().podIP.String()
 	set := func(field *bool, value bool) {
 		c.pod.mu.Lock()
 		*field = value
 		c.pod.mu.Unlock()
-		c.pod.notify()
+		c.pod.notifyStatusChanged()
 	}
 	afterStart := func() {
 		set(&c.started, true)
@@ -202,7 +202,7 @@ func (c *container) probe(ctx context.Context) <-chan error {
 		if probe := c.spec.LivenessProbe; probe != nil {
 			go watchProbe(ctx, probe, ip, c.spec, func(healthy bool, err error) {
 				if !healthy {
-					giveUp(fmt.Errorf("liveness probe failed: %w", err))
+					requestRestart(fmt.Errorf("liveness probe failed: %w", err))
 				}
 			})
 		}
@@ -214,7 +214,7 @@ func (c *container) probe(ctx context.Context) <-chan error {
 			if healthy {
 				afterStart()
 			} else {
-				giveUp(fmt.Errorf("startup probe failed: %w", err))
+				requestRestart(fmt.Errorf("startup probe failed: %w", err))
 			}
 		})
 	} else {
@@ -229,7 +229,7 @@ func (c *container) start() (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	log, err := c.pod.r.openLog(c.pod.namespace, c.pod.name)
+	log, err := c.pod.runner.openLog(c.pod.namespace, c.pod.name)
 	if err != nil {
 		return nil, err
 	}
@@ -245,54 +245,54 @@ func (c *container) start() (*process, error) {
 }
 
 // prepare works out what is to run, and mounts its root folder.
-func (c *container) prepare() (spec, error) {
-	image, err := c.pod.r.image(c.spec.Image)
+func (c *container) prepare() (processSpec, error) {
+	image, err := c.pod.runner.image(c.spec.Image)
 	if err != nil {
-		return spec{}, err
+		return processSpec{}, err
 	}
-	f := c.pod.facts()
+	f := c.pod.snapshot()
 	env, lookup, err := c.environment(f, image)
 	if err != nil {
-		return spec{}, err
+		return processSpec{}, err
 	}
-	s := spec{root: c.root(), env: env, dir: c.spec.WorkingDir, hostname: f.pod.Name}
+	s := processSpec{root: c.rootDir(), env: env, dir: c.spec.WorkingDir, hostname: f.pod.Name}
 	if s.dir == "" {
 		s.dir = "/"
 	}
-	s.uid, s.gid = user(f.pod, c.spec)
+	s.uid, s.gid = containerUser(f.pod, c.spec)
 	words := image.Entrypoint
 	if len(c.spec.Command) > 0 {
 		words = c.spec.Command
 	}
 	for _, word := range words {
-		s.argv = append(s.argv, expand(word, lookup))
+		s.argv = append(s.argv, expandVariables(word, lookup))
 	}
 	for _, word := range c.spec.Args {
-		s.argv = append(s.argv, expand(word, lookup))
+		s.argv = append(s.argv, expandVariables(word, lookup))
 	}
 
 	if err := unmountRoot(s.root); err != nil {
-		return spec{}, err
+		return processSpec{}, err
 	}
 	volumes := map[string]string{}
 	for _, v := range f.pod.Spec.Volumes {
-		volumes[v.Name] = c.pod.volume(v.Name)
+		volumes[v.Name] = c.pod.volumeDir(v.Name)
 	}
-	hosts := c.pod.r.Hosts + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
-	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.r.resolvConf(f.pod.Namespace))
+	hosts := c.pod.runner.Hosts + fmt.Sprintf("%s %s\n", f.podIP, f.pod.Name)
+	return s, mountRoot(s.root, image, c.spec, volumes, hosts, c.pod.runner.resolvConf(f.pod.Namespace))
 }
 
 // environment resolves the container's variables in their order; later ones
 // can use earlier ones.
-func (c *container) environment(f facts, image Image) (env []string, lookup func(string) (string, bool), err error) {
+func (c *container) environment(f downwardAPI, image Image) (env []string, lookup func(string) (string, bool), err error) {
 	if len(c.spec.EnvFrom) > 0 {
 		return nil, nil, errors.New("envFrom is not known to the pod runner")
 	}
 	values := map[string]string{}
 	lookup = func(name string) (string, bool) { v, ok := values[name]; return v, ok }
-	env = slices.Concat([]string{defaultPath, "HOSTNAME=" + f.pod.Name, "HOME=/"}, c.pod.r.Env, image.Env)
+	env = slices.Concat([]string{defaultPath, "HOSTNAME=" + f.pod.Name, "HOME=/"}, c.pod.runner.Env, image.Env)
 	for _, e := range c.spec.Env {
-		value := expand(e.Value, lookup)
+		value := expandVariables(e.Value, lookup)
 		if from := e.ValueFrom; from != nil {
 			switch {
 			case from.FieldRef != nil:
@@ -310,10 +310,10 @@ func (c *container) environment(f facts, image Image) (env []string, lookup func
 		env = append(env, e.Name+"="+value)
 	}
 	// A process given a variable twice takes whichever it likes: keep the last.
-	return dedupe(env), lookup, nil
+	return dedupeEnv(env), lookup, nil
 }
 
-func dedupe(env []string) []string {
+func dedupeEnv(env []string) []string {
 	last := map[string]int{}
 	for i, kv := range env {
 		name, _, _ := strings.Cut(kv, "=")

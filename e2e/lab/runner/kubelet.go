@@ -23,16 +23,16 @@ import (
 
 // Streams that nobody uses are closed after a kubelet's own times.
 const (
-	streamIdle     = 4 * time.Hour
-	streamCreation = 30 * time.Second
+	streamIdleTimeout     = 4 * time.Hour
+	streamCreationTimeout = 30 * time.Second
 )
 
 // serveKubelet serves the part of the kubelet's API that the API server calls
 // on behalf of kubectl and istioctl, and returns its port. It asks for no
 // client certificate: only the test's own namespace reaches it.
 func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
-	certificate := selfSigned()
-	listener, err := net.Listen("tcp", net.JoinHostPort(r.Network.Node().String(), "0"))
+	certificate := newSelfSignedCert()
+	listener, err := net.Listen("tcp", net.JoinHostPort(r.Network.NodeIP().String(), "0"))
 	if err != nil {
 		return 0, err
 	}
@@ -46,7 +46,7 @@ func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	server := &http.Server{
-		Handler: mux, Protocols: protocols, ReadHeaderTimeout: streamCreation,
+		Handler: mux, Protocols: protocols, ReadHeaderTimeout: streamCreationTimeout,
 		TLSConfig: &tls.Config{Certificates: []tls.Certificate{certificate}},
 	}
 	r.wg.Go(func() {
@@ -59,7 +59,7 @@ func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
 }
 
 func (r *Runner) serveLogs(w http.ResponseWriter, request *http.Request) {
-	file, err := os.Open(r.Log(request.PathValue("namespace"), request.PathValue("pod")))
+	file, err := os.Open(r.LogPath(request.PathValue("namespace"), request.PathValue("pod")))
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
@@ -76,7 +76,7 @@ func (r *Runner) servePortForward(w http.ResponseWriter, request *http.Request) 
 		return
 	}
 	name := request.PathValue("namespace") + "/" + request.PathValue("pod")
-	portforward.ServePortForward(w, request, forwarder{r}, name, "", options, streamIdle, streamCreation, portforward.SupportedProtocols)
+	portforward.ServePortForward(w, request, portForwarder{r}, name, "", options, streamIdleTimeout, streamCreationTimeout, portforward.SupportedProtocols)
 }
 
 func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
@@ -86,16 +86,16 @@ func (r *Runner) serveExec(w http.ResponseWriter, request *http.Request) {
 		return
 	}
 	name := request.PathValue("namespace") + "/" + request.PathValue("pod")
-	serveremote.ServeExec(w, request, executor{r}, name, "", request.PathValue("container"), request.URL.Query()["command"],
-		options, streamIdle, streamCreation, serveremote.SupportedStreamingProtocols)
+	serveremote.ServeExec(w, request, containerExecutor{r}, name, "", request.PathValue("container"), request.URL.Query()["command"],
+		options, streamIdleTimeout, streamCreationTimeout, serveremote.SupportedStreamingProtocols)
 }
 
 // forwarder connects streams to ports on a pod's loopback, as a kubelet does.
-type forwarder struct{ r *Runner }
+type portForwarder struct{ r *Runner }
 
-func (f forwarder) PortForward(ctx context.Context, name, _ string, port int32, stream io.ReadWriteCloser) error {
+func (f portForwarder) PortForward(ctx context.Context, name, _ string, port int32, stream io.ReadWriteCloser) error {
 	namespace, podName, _ := strings.Cut(name, "/")
-	p := f.r.find(namespace, podName)
+	p := f.r.findPod(namespace, podName)
 	if p == nil {
 		return fmt.Errorf("pod %s does not run here", name)
 	}
@@ -124,9 +124,9 @@ func (f forwarder) PortForward(ctx context.Context, name, _ string, port int32, 
 }
 
 // executor runs further commands in a container.
-type executor struct{ r *Runner }
+type containerExecutor struct{ r *Runner }
 
-func (e executor) ExecInContainer(ctx context.Context, name string, _, containerName string, argv []string,
+func (e containerExecutor) ExecInContainer(ctx context.Context, name string, _, containerName string, argv []string,
 	in io.Reader, out, errOut io.WriteCloser, _ bool, _ <-chan serveremote.TerminalSize, _ time.Duration,
 ) error {
 	namespace, podName, _ := strings.Cut(name, "/")
@@ -134,7 +134,7 @@ func (e executor) ExecInContainer(ctx context.Context, name string, _, container
 	if err != nil {
 		return err
 	}
-	p := e.r.find(namespace, podName)
+	p := e.r.findPod(namespace, podName)
 	if p == nil {
 		return fmt.Errorf("pod %s does not run here", name)
 	}
@@ -146,13 +146,13 @@ func (e executor) ExecInContainer(ctx context.Context, name string, _, container
 		if err != nil {
 			return err
 		}
-		f := p.facts()
+		f := p.snapshot()
 		env, _, err := c.environment(f, image)
 		if err != nil {
 			return err
 		}
-		s := spec{root: c.root(), argv: argv, env: env, dir: "/", hostname: f.pod.Name}
-		s.uid, s.gid = user(f.pod, c.spec)
+		s := processSpec{root: c.rootDir(), argv: argv, env: env, dir: "/", hostname: f.pod.Name}
+		s.uid, s.gid = containerUser(f.pod, c.spec)
 		p.mu.Lock()
 		main := c.process
 		p.mu.Unlock()
@@ -171,8 +171,8 @@ func (e executor) ExecInContainer(ctx context.Context, name string, _, container
 			process.kill()
 		}
 		<-process.done
-		if process.code != 0 {
-			return utilexec.CodeExitError{Err: fmt.Errorf("exit code %d", process.code), Code: process.code}
+		if process.exitCode != 0 {
+			return utilexec.CodeExitError{Err: fmt.Errorf("exit code %d", process.exitCode), Code: process.exitCode}
 		}
 		return nil
 	}
@@ -181,4 +181,4 @@ func (e executor) ExecInContainer(ctx context.Context, name string, _, container
 
 // selfSigned makes the server's certificate. The API server does not check it
 // unless it is told to.
-func selfSigned() tls.Certificate { return testpki.SelfSigned(x509.Certificate{}).TLS() }
+func newSelfSignedCert() tls.Certificate { return testpki.SelfSigned(x509.Certificate{}).TLS() }

@@ -16,34 +16,34 @@ import (
 
 // refreshEvery is how often volumes are compared with what the API holds. (A
 // kubelet takes about a minute; tests do not want to wait for that.)
-const refreshEvery = 2 * time.Second
+const volumeRefreshInterval = 2 * time.Second
 
 // pod is one pod of the node from its binding to its removal.
 type pod struct {
-	r               *Runner
+	runner          *Runner
 	namespace, name string
 	uid             types.UID
 	isMirror        bool
 	dir             string
 	containers      []*container
-	changed         chan struct{} // capacity 1: the status has to be written
+	statusChanged   chan struct{} // capacity 1: the status has to be written
 
-	mu       sync.Mutex
-	object   *corev1.Pod // as last seen in the API
-	sandbox  *Sandbox
-	problem  error // why it cannot start
-	stopping bool
-	grace    time.Duration
-	stopped  chan struct{} // closed when stopping turns true
+	mu          sync.Mutex
+	object      *corev1.Pod // as last seen in the API
+	sandbox     *Sandbox
+	setupErr    error // why it cannot start
+	stopping    bool
+	gracePeriod time.Duration
+	stopped     chan struct{} // closed when stopping turns true
 }
 
 func newPod(r *Runner, object *corev1.Pod) *pod {
-	_, isMirror := object.Annotations[mirror]
+	_, isMirror := object.Annotations[mirrorAnnotation]
 	p := &pod{
-		r: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror, object: object,
-		dir:     filepath.Join(r.Dir, "pods", string(object.UID)),
-		changed: make(chan struct{}, 1),
-		stopped: make(chan struct{}),
+		runner: r, namespace: object.Namespace, name: object.Name, uid: object.UID, isMirror: isMirror, object: object,
+		dir:           filepath.Join(r.Dir, "pods", string(object.UID)),
+		statusChanged: make(chan struct{}, 1),
+		stopped:       make(chan struct{}),
 	}
 	for i := range object.Spec.Containers {
 		p.containers = append(p.containers, &container{pod: p, spec: &object.Spec.Containers[i]})
@@ -69,21 +69,21 @@ func (p *pod) stop(grace time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.stopping {
-		p.stopping, p.grace = true, grace
+		p.stopping, p.gracePeriod = true, grace
 		close(p.stopped)
 	}
 }
 
 // facts returns the pod as the downward API sees it now.
-func (p *pod) facts() facts {
+func (p *pod) snapshot() downwardAPI {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return facts{pod: p.object, podIP: p.sandbox.IP, hostIP: p.r.Network.Node()}
+	return downwardAPI{pod: p.object, podIP: p.sandbox.IP, hostIP: p.runner.Network.NodeIP()}
 }
 
-func (p *pod) notify() {
+func (p *pod) notifyStatusChanged() {
 	select {
-	case p.changed <- struct{}{}:
+	case p.statusChanged <- struct{}{}:
 	default:
 	}
 }
@@ -93,10 +93,10 @@ func (p *pod) notify() {
 func (p *pod) run(ctx context.Context) {
 	reporting, stopReporting := context.WithCancel(ctx)
 	var reports sync.WaitGroup
-	reports.Go(func() { p.report(reporting) })
+	reports.Go(func() { p.reportStatus(reporting) })
 
 	if p.isMirror {
-		p.notify()
+		p.notifyStatusChanged()
 		select {
 		case <-ctx.Done():
 		case <-p.stopped:
@@ -107,7 +107,7 @@ func (p *pod) run(ctx context.Context) {
 	stopReporting()
 	reports.Wait()
 	if ctx.Err() == nil {
-		p.remove(ctx)
+		p.deleteFromAPI(ctx)
 	}
 }
 
@@ -116,7 +116,7 @@ func (p *pod) run(ctx context.Context) {
 func (p *pod) runContainers(ctx context.Context) {
 	defer func() {
 		if err := p.tearDown(); err != nil {
-			p.r.Logf("removing pod %s/%s: %v", p.namespace, p.name, err)
+			p.runner.Logf("removing pod %s/%s: %v", p.namespace, p.name, err)
 		}
 	}()
 
@@ -131,21 +131,21 @@ func (p *pod) runContainers(ctx context.Context) {
 		case <-working.Done():
 		}
 	}()
-	source := &volumeSource{client: p.r.Client, tokens: map[string][]byte{}}
+	source := &volumeSource{client: p.runner.Client, tokens: map[string][]byte{}}
 	detach := func() {}
 	defer func() { detach() }()
 	for {
 		err := p.setUp(working, source)
-		if err == nil && p.r.Attach != nil {
+		if err == nil && p.runner.Attach != nil {
 			var undo func()
-			if undo, err = p.r.Attach(working, p.facts().pod, p.sandbox); err == nil && undo != nil {
+			if undo, err = p.runner.Attach(working, p.snapshot().pod, p.sandbox); err == nil && undo != nil {
 				detach = undo
 			}
 		}
 		p.mu.Lock()
-		p.problem = err
+		p.setupErr = err
 		p.mu.Unlock()
-		p.notify()
+		p.notifyStatusChanged()
 		if err == nil {
 			break
 		}
@@ -153,7 +153,7 @@ func (p *pod) runContainers(ctx context.Context) {
 			return
 		}
 	}
-	go p.refresh(working, source)
+	go p.refreshVolumes(working, source)
 
 	var running sync.WaitGroup
 	for _, c := range p.containers {
@@ -175,17 +175,17 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 			return errors.New("lifecycle hooks are not known to the pod runner")
 		}
 		for _, probe := range []*corev1.Probe{c.spec.StartupProbe, c.spec.ReadinessProbe, c.spec.LivenessProbe} {
-			if err := checkProbe(probe); err != nil {
+			if err := validateProbe(probe); err != nil {
 				return err
 			}
 		}
 	}
 	if sandbox == nil {
 		var err error
-		if sandbox, err = p.r.Network.Add(); err != nil {
+		if sandbox, err = p.runner.Network.NewSandbox(); err != nil {
 			return err
 		}
-		if err := sandbox.Do(func() error { return setKernel(object.Spec.SecurityContext) }); err != nil {
+		if err := sandbox.Do(func() error { return applySysctls(object.Spec.SecurityContext) }); err != nil {
 			return errors.Join(err, sandbox.Remove())
 		}
 		p.mu.Lock()
@@ -196,7 +196,7 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 }
 
 // setKernel sets what a pod wants otherwise than the kernel has it, in the current network namespace.
-func setKernel(s *corev1.PodSecurityContext) error {
+func applySysctls(s *corev1.PodSecurityContext) error {
 	if s == nil {
 		return nil
 	}
@@ -210,9 +210,9 @@ func setKernel(s *corev1.PodSecurityContext) error {
 
 // fillVolumes writes every volume that is not up to date.
 func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation int) error {
-	source.facts = p.facts()
-	for _, v := range source.facts.pod.Spec.Volumes {
-		dir := p.volume(v.Name)
+	source.podInfo = p.snapshot()
+	for _, v := range source.podInfo.pod.Spec.Volumes {
+		dir := p.volumeDir(v.Name)
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return err
 		}
@@ -223,7 +223,7 @@ func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation 
 		if files == nil { // an emptyDir: for whoever the container runs as
 			err = os.Chmod(dir, 0o777)
 		} else {
-			err = publish(dir, files, generation)
+			err = writeVolumeAtomically(dir, files, generation)
 		}
 		if err != nil {
 			return fmt.Errorf("volume %q: %w", v.Name, err)
@@ -232,13 +232,13 @@ func (p *pod) fillVolumes(ctx context.Context, source *volumeSource, generation 
 	return nil
 }
 
-func (p *pod) volume(name string) string { return filepath.Join(p.dir, "volumes", name) }
+func (p *pod) volumeDir(name string) string { return filepath.Join(p.dir, "volumes", name) }
 
 // refresh keeps volumes like the API objects they are made from.
-func (p *pod) refresh(ctx context.Context, source *volumeSource) {
-	for generation := 1; sleep(ctx, refreshEvery); generation++ {
+func (p *pod) refreshVolumes(ctx context.Context, source *volumeSource) {
+	for generation := 1; sleep(ctx, volumeRefreshInterval); generation++ {
 		if err := p.fillVolumes(ctx, source, generation); err != nil && ctx.Err() == nil {
-			p.r.Logf("refreshing pod %s/%s: %v", p.namespace, p.name, err)
+			p.runner.Logf("refreshing pod %s/%s: %v", p.namespace, p.name, err)
 		}
 	}
 }
@@ -247,7 +247,7 @@ func (p *pod) refresh(ctx context.Context, source *volumeSource) {
 func (p *pod) tearDown() error {
 	var errs []error
 	for _, c := range p.containers {
-		errs = append(errs, unmountRoot(c.root()))
+		errs = append(errs, unmountRoot(c.rootDir()))
 	}
 	p.mu.Lock()
 	sandbox := p.sandbox

@@ -15,7 +15,7 @@ import (
 )
 
 // checkProbe refuses what tryProbe cannot do.
-func checkProbe(p *corev1.Probe) error {
+func validateProbe(p *corev1.Probe) error {
 	if p == nil || p.TCPSocket != nil {
 		return nil
 	}
@@ -34,7 +34,7 @@ func watchProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Conta
 	}
 	var successes, failures int32
 	for {
-		if err := tryProbe(ctx, p, ip, c); err == nil {
+		if err := runProbe(ctx, p, ip, c); err == nil {
 			failures = 0
 			if successes++; successes == max(p.SuccessThreshold, 1) {
 				changed(true, nil)
@@ -52,7 +52,7 @@ func watchProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Conta
 }
 
 // tryProbe asks once, from the node's network, as a kubelet does.
-func tryProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container) error {
+func runProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Container) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(max(p.TimeoutSeconds, 1))*time.Second)
 	defer cancel()
 	if p.TCPSocket != nil {
@@ -82,15 +82,15 @@ func tryProbe(ctx context.Context, p *corev1.Probe, ip string, c *corev1.Contain
 	}
 	// A connection per probe: a kept one would tell nothing about accepting.
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	answer, err := client.Do(request)
+	resp, err := client.Do(request)
 	if err != nil {
 		return err
 	}
-	if err := answer.Body.Close(); err != nil {
+	if err := resp.Body.Close(); err != nil {
 		return err
 	}
-	if answer.StatusCode < 200 || answer.StatusCode > 399 {
-		return fmt.Errorf("HTTP probe failed with status code %d", answer.StatusCode)
+	if resp.StatusCode < 200 || resp.StatusCode > 399 {
+		return fmt.Errorf("HTTP probe failed with status code %d", resp.StatusCode)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // spec is a process to be started in a container.
-type spec struct {
+type processSpec struct {
 	root     string // the container's root folder
 	argv     []string
 	env      []string
@@ -27,13 +27,13 @@ type spec struct {
 
 // process is one that runs. Its output goes to a writer given at the start.
 type process struct {
-	cmd  *exec.Cmd
-	done chan struct{}
-	code int // exit code once done is closed; 128+n for signal n, as a shell says it
+	cmd      *exec.Cmd
+	done     chan struct{}
+	exitCode int // exit code once done is closed; 128+n for signal n, as a shell says it
 }
 
 // start runs s in the sandbox and copies what it prints to out.
-func (s spec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer) (*process, error) {
+func (s processSpec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer) (*process, error) {
 	path, err := s.lookPath()
 	if err != nil {
 		return nil, err
@@ -46,17 +46,17 @@ func (s spec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer)
 			Setpgid:    true, // so that the whole group can be killed
 		},
 	}
-	outPipe, outDone, err := s.pipe(stdout)
+	outPipe, outDone, err := s.outputPipe(stdout)
 	if err != nil {
 		return nil, err
 	}
-	errPipe, errDone, err := s.pipe(stderr)
+	errPipe, errDone, err := s.outputPipe(stderr)
 	if err != nil {
 		_ = outPipe.Close() // gives up; the reason is err
 		return nil, err
 	}
 	cmd.Stdout, cmd.Stderr = outPipe, errPipe
-	err = sandbox.Do(func() error { return named(s.hostname, cmd.Start) })
+	err = sandbox.Do(func() error { return withHostname(s.hostname, cmd.Start) })
 	_ = outPipe.Close() // the process has its own copies
 	_ = errPipe.Close()
 	if err != nil {
@@ -66,9 +66,9 @@ func (s spec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer)
 	go func() {
 		_ = cmd.Wait() // the state below says all that its error would
 		if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
-			p.code = 128 + int(status.Signal())
+			p.exitCode = 128 + int(status.Signal())
 		} else {
-			p.code = cmd.ProcessState.ExitCode()
+			p.exitCode = cmd.ProcessState.ExitCode()
 		}
 		p.kill() // children left behind would hold the output open
 		<-outDone
@@ -82,7 +82,7 @@ func (s spec) start(sandbox *Sandbox, stdin io.Reader, stdout, stderr io.Writer)
 const maxHostname = 63
 
 // named calls start while the current thread has a host name of its own, which the process that start makes keeps.
-func named(hostname string, start func() error) error {
+func withHostname(hostname string, start func() error) error {
 	home, err := os.Open("/proc/thread-self/ns/uts")
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func named(hostname string, start func() error) error {
 // pipe returns the end that the process writes to. It belongs to the user of
 // the process: programs such as Envoy open /dev/stdout, that is this pipe,
 // anew, and that needs permission.
-func (s spec) pipe(to io.Writer) (*os.File, <-chan struct{}, error) {
+func (s processSpec) outputPipe(to io.Writer) (*os.File, <-chan struct{}, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
@@ -120,7 +120,7 @@ func (s spec) pipe(to io.Writer) (*os.File, <-chan struct{}, error) {
 }
 
 // lookPath finds the program inside the root folder.
-func (s spec) lookPath() (string, error) {
+func (s processSpec) lookPath() (string, error) {
 	name := s.argv[0]
 	if strings.Contains(name, "/") {
 		return name, nil
@@ -151,7 +151,7 @@ func (p *process) kill() {
 }
 
 // user is whom the container runs as; root if nobody says otherwise.
-func user(pod *corev1.Pod, c *corev1.Container) (uid, gid uint32) {
+func containerUser(pod *corev1.Pod, c *corev1.Container) (uid, gid uint32) {
 	if s := pod.Spec.SecurityContext; s != nil {
 		if s.RunAsUser != nil {
 			uid = uint32(*s.RunAsUser)

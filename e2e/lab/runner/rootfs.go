@@ -28,7 +28,7 @@ type Image struct {
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // devices are bound from the machine into each root folder.
-var devices = []string{"null", "zero", "full", "random", "urandom"}
+var boundDevices = []string{"null", "zero", "full", "random", "urandom"}
 
 // mountRoot builds the root folder of a container at dir: image files, /dev,
 // /proc, name resolution, and the pod's volumes where the container wants
@@ -40,7 +40,7 @@ func mountRoot(dir string, image Image, c *corev1.Container, volumes map[string]
 	for inside, source := range image.Files {
 		targets[inside] = source
 	}
-	for _, d := range devices {
+	for _, d := range boundDevices {
 		targets["/dev/"+d] = "/dev/" + d
 	}
 	for inside := range targets {
@@ -79,7 +79,7 @@ func mountRoot(dir string, image Image, c *corev1.Container, volumes map[string]
 		}
 	}
 
-	if err := bind(dir, dir, 0); err != nil {
+	if err := bindMount(dir, dir, 0); err != nil {
 		return err
 	}
 	if s := c.SecurityContext; s != nil && s.ReadOnlyRootFilesystem != nil && *s.ReadOnlyRootFilesystem {
@@ -88,7 +88,7 @@ func mountRoot(dir string, image Image, c *corev1.Container, volumes map[string]
 		}
 	}
 	for inside, source := range targets {
-		if err := bind(source, filepath.Join(dir, inside), 0); err != nil {
+		if err := bindMount(source, filepath.Join(dir, inside), 0); err != nil {
 			return err
 		}
 	}
@@ -105,7 +105,7 @@ func unmountRoot(dir string) error {
 	return os.RemoveAll(dir)
 }
 
-func bind(source, target string, flags uintptr) error {
+func bindMount(source, target string, flags uintptr) error {
 	if err := unix.Mount(source, target, "", unix.MS_BIND|flags, ""); err != nil {
 		return fmt.Errorf("binding %s to %s: %w", source, target, err)
 	}

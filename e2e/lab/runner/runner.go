@@ -21,7 +21,7 @@ import (
 // mirror marks a pod whose process the runner did not start and does not end:
 // it is only represented, with the node's own address. (A kubelet shows its
 // static pods this way.)
-const mirror = corev1.MirrorPodAnnotationKey
+const mirrorAnnotation = corev1.MirrorPodAnnotationKey
 
 // Runner is the kubelet of one node. Fill in the fields, then call Run once.
 type Runner struct {
@@ -46,24 +46,24 @@ type Runner struct {
 	Attach func(context.Context, *corev1.Pod, *Sandbox) (detach func(), err error)
 	Logf   func(format string, args ...any)
 
-	mu   sync.Mutex
-	pods map[types.UID]*pod
-	past map[string]Exit // by namespace/name; the last exit of each pod's first container
-	wg   sync.WaitGroup
+	mu        sync.Mutex
+	pods      map[types.UID]*pod
+	lastExits map[string]Exit // by namespace/name; the last exit of each pod's first container
+	wg        sync.WaitGroup
 }
 
 // Exit tells how a container's process ended.
 type Exit struct {
-	Code  int           // 128+n for signal n
-	Asked time.Time     // when it got SIGTERM because its pod was deleted; zero if it ended by itself
-	Took  time.Duration // from then to the end
+	Code         int           // 128+n for signal n
+	SignaledAt   time.Time     // when it got SIGTERM because its pod was deleted; zero if it ended by itself
+	ShutdownTime time.Duration // from then to the end
 }
 
 // Run serves until ctx ends, then kills what still runs. It registers the
 // node first.
 func (r *Runner) Run(ctx context.Context) error {
 	r.mu.Lock()
-	r.pods, r.past = map[types.UID]*pod{}, map[string]Exit{}
+	r.pods, r.lastExits = map[types.UID]*pod{}, map[string]Exit{}
 	r.mu.Unlock()
 	defer r.wg.Wait()
 
@@ -71,15 +71,15 @@ func (r *Runner) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := r.register(ctx, port); err != nil {
+	if err := r.registerNode(ctx, port); err != nil {
 		return fmt.Errorf("registering node %s: %w", r.Node, err)
 	}
 	pods := cache.NewListWatchFromClient(r.Client.CoreV1().RESTClient(), "pods", corev1.NamespaceAll, fields.Everything())
 	informer := cache.NewSharedInformer(pods, &corev1.Pod{}, 0)
 	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    func(o any) { r.observe(ctx, o) },
-		UpdateFunc: func(_, o any) { r.observe(ctx, o) },
-		DeleteFunc: func(o any) { r.forget(o) },
+		AddFunc:    func(o any) { r.onPodChanged(ctx, o) },
+		UpdateFunc: func(_, o any) { r.onPodChanged(ctx, o) },
+		DeleteFunc: func(o any) { r.onPodDeleted(o) },
 	}); err != nil {
 		return err
 	}
@@ -92,19 +92,19 @@ func (r *Runner) Run(ctx context.Context) error {
 func (r *Runner) LastExit(namespace, name string) (Exit, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e, ok := r.past[namespace+"/"+name]
+	e, ok := r.lastExits[namespace+"/"+name]
 	return e, ok
 }
 
 // Log returns the file with what the containers of a pod have printed; it
 // outlives the pod.
-func (r *Runner) Log(namespace, name string) string {
+func (r *Runner) LogPath(namespace, name string) string {
 	return filepath.Join(r.Dir, "logs", namespace+"_"+name+".log")
 }
 
 // Sandbox returns the network of a running pod.
 func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
-	p := r.find(namespace, name)
+	p := r.findPod(namespace, name)
 	if p == nil {
 		return nil, fmt.Errorf("pod %s/%s does not run here", namespace, name)
 	}
@@ -119,14 +119,14 @@ func (r *Runner) Sandbox(namespace, name string) (*Sandbox, error) {
 // Kill ends, as an accident would, the main process of a pod's first
 // container; it is then restarted like any that ended.
 func (r *Runner) Kill(namespace, name string) error {
-	p := r.find(namespace, name)
+	p := r.findPod(namespace, name)
 	if p == nil {
 		return fmt.Errorf("pod %s/%s does not run here", namespace, name)
 	}
 	return p.containers[0].killProcess()
 }
 
-func (r *Runner) find(namespace, name string) *pod {
+func (r *Runner) findPod(namespace, name string) *pod {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.pods {
@@ -137,7 +137,7 @@ func (r *Runner) find(namespace, name string) *pod {
 	return nil
 }
 
-func (r *Runner) register(ctx context.Context, kubeletPort int) error {
+func (r *Runner) registerNode(ctx context.Context, kubeletPort int) error {
 	node, err := r.Client.CoreV1().Nodes().Create(ctx, &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: r.Node, Labels: map[string]string{corev1.LabelHostname: r.Node}},
 	}, metav1.CreateOptions{})
@@ -145,13 +145,13 @@ func (r *Runner) register(ctx context.Context, kubeletPort int) error {
 		return err
 	}
 	node.Status = corev1.NodeStatus{
-		Capacity: allocatable, Allocatable: allocatable,
+		Capacity: nodeAllocatable, Allocatable: nodeAllocatable,
 		Conditions: []corev1.NodeCondition{{
 			Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "KubeletReady",
 			LastHeartbeatTime: metav1.Now(), LastTransitionTime: metav1.Now(),
 		}},
 		Addresses: []corev1.NodeAddress{
-			{Type: corev1.NodeInternalIP, Address: r.Network.Node().String()},
+			{Type: corev1.NodeInternalIP, Address: r.Network.NodeIP().String()},
 			{Type: corev1.NodeHostName, Address: r.Node},
 		},
 		DaemonEndpoints: corev1.NodeDaemonEndpoints{KubeletEndpoint: corev1.DaemonEndpoint{Port: int32(kubeletPort)}},
@@ -161,13 +161,13 @@ func (r *Runner) register(ctx context.Context, kubeletPort int) error {
 }
 
 // observe is told of every pod, new or changed.
-func (r *Runner) observe(ctx context.Context, object any) {
+func (r *Runner) onPodChanged(ctx context.Context, object any) {
 	seen, ok := object.(*corev1.Pod)
 	if !ok || ctx.Err() != nil {
 		return
 	}
 	if seen.Spec.NodeName == "" {
-		r.wg.Go(func() { r.bind(ctx, seen) })
+		r.wg.Go(func() { r.bindPod(ctx, seen) })
 		return
 	}
 	if seen.Spec.NodeName != r.Node {
@@ -195,7 +195,7 @@ func (r *Runner) observe(ctx context.Context, object any) {
 
 // forget is told of pods that are gone from the API, which for a running one
 // means that it was deleted by force.
-func (r *Runner) forget(object any) {
+func (r *Runner) onPodDeleted(object any) {
 	if tombstone, ok := object.(cache.DeletedFinalStateUnknown); ok {
 		object = tombstone.Obj
 	}
@@ -211,7 +211,7 @@ func (r *Runner) forget(object any) {
 }
 
 // bind does what a scheduler would.
-func (r *Runner) bind(ctx context.Context, p *corev1.Pod) {
+func (r *Runner) bindPod(ctx context.Context, p *corev1.Pod) {
 	err := r.Client.CoreV1().Pods(p.Namespace).Bind(ctx, &corev1.Binding{
 		ObjectMeta: metav1.ObjectMeta{Name: p.Name, UID: p.UID},
 		Target:     corev1.ObjectReference{Kind: "Node", Name: r.Node},
@@ -233,7 +233,7 @@ func (r *Runner) resolvConf(namespace string) string {
 
 // openLog opens the log of a pod for appending.
 func (r *Runner) openLog(namespace, name string) (*os.File, error) {
-	file := r.Log(namespace, name)
+	file := r.LogPath(namespace, name)
 	if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 		return nil, err
 	}

@@ -13,23 +13,23 @@ import (
 )
 
 // report writes the pod's status whenever it has changed, until ctx ends.
-func (p *pod) report(ctx context.Context) {
+func (p *pod) reportStatus(ctx context.Context) {
 	var written corev1.PodStatus
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-p.changed:
+		case <-p.statusChanged:
 		}
 		status := p.status(written)
 		if reflect.DeepEqual(status, written) {
 			continue
 		}
-		if err := p.write(ctx, status); err != nil {
+		if err := p.patchStatus(ctx, status); err != nil {
 			if ctx.Err() == nil && !apierrors.IsNotFound(err) {
-				p.r.Logf("status of pod %s/%s: %v", p.namespace, p.name, err)
+				p.runner.Logf("status of pod %s/%s: %v", p.namespace, p.name, err)
 				sleep(ctx, 200*time.Millisecond)
-				p.notify()
+				p.notifyStatusChanged()
 			}
 			continue
 		}
@@ -37,7 +37,7 @@ func (p *pod) report(ctx context.Context) {
 	}
 }
 
-func (p *pod) write(ctx context.Context, status corev1.PodStatus) error {
+func (p *pod) patchStatus(ctx context.Context, status corev1.PodStatus) error {
 	patch, err := json.Marshal(map[string]any{
 		"metadata": map[string]any{"uid": p.uid}, // not another pod of that name
 		"status":   status,
@@ -45,20 +45,20 @@ func (p *pod) write(ctx context.Context, status corev1.PodStatus) error {
 	if err != nil {
 		return err
 	}
-	_, err = p.r.Client.CoreV1().Pods(p.namespace).
+	_, err = p.runner.Client.CoreV1().Pods(p.namespace).
 		Patch(ctx, p.name, types.MergePatchType, patch, metav1.PatchOptions{}, "status")
 	return err
 }
 
 // remove takes the pod out of the API, after which its name is free again.
-func (p *pod) remove(ctx context.Context) {
+func (p *pod) deleteFromAPI(ctx context.Context) {
 	var now int64
 	uid := p.uid
-	err := p.r.Client.CoreV1().Pods(p.namespace).Delete(ctx, p.name, metav1.DeleteOptions{
+	err := p.runner.Client.CoreV1().Pods(p.namespace).Delete(ctx, p.name, metav1.DeleteOptions{
 		GracePeriodSeconds: &now, Preconditions: &metav1.Preconditions{UID: &uid},
 	})
 	if err != nil && ctx.Err() == nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
-		p.r.Logf("deleting pod %s/%s: %v", p.namespace, p.name, err)
+		p.runner.Logf("deleting pod %s/%s: %v", p.namespace, p.name, err)
 	}
 }
 
@@ -67,7 +67,7 @@ func (p *pod) remove(ctx context.Context) {
 func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	node := p.r.Network.Node().String()
+	node := p.runner.Network.NodeIP().String()
 	s := corev1.PodStatus{
 		Phase:   corev1.PodPending,
 		HostIP:  node,
@@ -89,7 +89,7 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 		s.ContainerStatuses = append(s.ContainerStatuses, status)
 		ready = ready && status.Ready
 		switch {
-		case status.State.Running != nil || status.State.Waiting != nil && c.last != nil:
+		case status.State.Running != nil || status.State.Waiting != nil && c.lastTermination != nil:
 			running++
 		case status.State.Terminated != nil && status.State.Terminated.ExitCode == 0:
 			done++
@@ -106,8 +106,8 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 		s.Phase = corev1.PodRunning
 	}
 	message := ""
-	if p.problem != nil {
-		message = p.problem.Error()
+	if p.setupErr != nil {
+		message = p.setupErr.Error()
 		s.Message = message
 	}
 	for _, c := range []struct {
@@ -120,12 +120,12 @@ func (p *pod) status(before corev1.PodStatus) corev1.PodStatus {
 		{corev1.ContainersReady, ready},
 		{corev1.PodReady, ready},
 	} {
-		s.Conditions = append(s.Conditions, condition(c.kind, c.met, message, before.Conditions))
+		s.Conditions = append(s.Conditions, newPodCondition(c.kind, c.met, message, before.Conditions))
 	}
 	return s
 }
 
-func condition(kind corev1.PodConditionType, met bool, message string, before []corev1.PodCondition) corev1.PodCondition {
+func newPodCondition(kind corev1.PodConditionType, met bool, message string, before []corev1.PodCondition) corev1.PodCondition {
 	c := corev1.PodCondition{Type: kind, Status: corev1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if !met {
 		c.Status, c.Message = corev1.ConditionFalse, message
@@ -153,21 +153,21 @@ func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 		s.Ready, s.Started = true, &always
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: object.CreationTimestamp}
 	case c.process != nil:
-		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.since)}
+		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.stateSince)}
 	case c.pullFailure != nil:
 		s.State.Waiting = c.pullFailure
-	case c.failure != "":
-		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.failure}
-	case c.last == nil:
+	case c.startError != "":
+		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.startError}
+	case c.lastTermination == nil:
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "ContainerCreating"}
 	case c.pod.stopping || object.Spec.RestartPolicy == corev1.RestartPolicyNever,
-		object.Spec.RestartPolicy == corev1.RestartPolicyOnFailure && c.last.ExitCode == 0:
-		s.State.Terminated = c.last
+		object.Spec.RestartPolicy == corev1.RestartPolicyOnFailure && c.lastTermination.ExitCode == 0:
+		s.State.Terminated = c.lastTermination
 	default:
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}
 	}
-	if s.State.Terminated == nil && c.last != nil {
-		s.LastTerminationState.Terminated = c.last
+	if s.State.Terminated == nil && c.lastTermination != nil {
+		s.LastTerminationState.Terminated = c.lastTermination
 	}
 	return s
 }

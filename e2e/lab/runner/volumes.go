@@ -17,19 +17,19 @@ import (
 )
 
 // contents are the files of a volume by relative path.
-type contents map[string][]byte
+type volumeFiles map[string][]byte
 
 // volumeSource reads what the volumes of a pod hold out of the API.
 type volumeSource struct {
-	client kubernetes.Interface
-	facts  facts
+	client  kubernetes.Interface
+	podInfo downwardAPI
 	// tokens remembers what TokenRequest answered: a volume is refreshed
 	// every few seconds, a token lives for hours.
 	tokens map[string][]byte
 }
 
 // read returns the files of v, or nil for an emptyDir.
-func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (contents, error) {
+func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (volumeFiles, error) {
 	switch {
 	case v.EmptyDir != nil, v == corev1.VolumeSource{}: // the API's default
 		return nil, nil
@@ -39,9 +39,9 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (content
 		name := corev1.LocalObjectReference{Name: v.Secret.SecretName}
 		return s.secret(ctx, name, v.Secret.Items, v.Secret.Optional)
 	case v.DownwardAPI != nil:
-		return s.downward(v.DownwardAPI.Items)
+		return s.downwardFiles(v.DownwardAPI.Items)
 	case v.Projected != nil:
-		all := contents{}
+		all := volumeFiles{}
 		for _, source := range v.Projected.Sources {
 			part, err := s.projection(ctx, source)
 			if err != nil {
@@ -56,26 +56,26 @@ func (s *volumeSource) read(ctx context.Context, v corev1.VolumeSource) (content
 	return nil, errors.New("this kind of volume is not known to the pod runner")
 }
 
-func (s *volumeSource) projection(ctx context.Context, p corev1.VolumeProjection) (contents, error) {
+func (s *volumeSource) projection(ctx context.Context, p corev1.VolumeProjection) (volumeFiles, error) {
 	switch {
 	case p.ServiceAccountToken != nil:
 		token, err := s.token(ctx, p.ServiceAccountToken)
-		return contents{p.ServiceAccountToken.Path: token}, err
+		return volumeFiles{p.ServiceAccountToken.Path: token}, err
 	case p.ConfigMap != nil:
 		return s.configMap(ctx, p.ConfigMap.LocalObjectReference, p.ConfigMap.Items, p.ConfigMap.Optional)
 	case p.Secret != nil:
 		return s.secret(ctx, p.Secret.LocalObjectReference, p.Secret.Items, p.Secret.Optional)
 	case p.DownwardAPI != nil:
-		return s.downward(p.DownwardAPI.Items)
+		return s.downwardFiles(p.DownwardAPI.Items)
 	}
 	return nil, errors.New("this kind of projected volume is not known to the pod runner")
 }
 
-func (s *volumeSource) configMap(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (contents, error) {
-	all := contents{}
-	object, err := s.client.CoreV1().ConfigMaps(s.facts.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+func (s *volumeSource) configMap(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (volumeFiles, error) {
+	all := volumeFiles{}
+	object, err := s.client.CoreV1().ConfigMaps(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
-		return all, unlessOptional(err, optional)
+		return all, ignoreMissingIfOptional(err, optional)
 	}
 	for key, value := range object.Data {
 		all[key] = []byte(value)
@@ -83,18 +83,18 @@ func (s *volumeSource) configMap(ctx context.Context, ref corev1.LocalObjectRefe
 	for key, value := range object.BinaryData {
 		all[key] = value
 	}
-	return pick(all, items, "ConfigMap "+ref.Name, optional)
+	return selectKeys(all, items, "ConfigMap "+ref.Name, optional)
 }
 
-func (s *volumeSource) secret(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (contents, error) {
-	object, err := s.client.CoreV1().Secrets(s.facts.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
+func (s *volumeSource) secret(ctx context.Context, ref corev1.LocalObjectReference, items []corev1.KeyToPath, optional *bool) (volumeFiles, error) {
+	object, err := s.client.CoreV1().Secrets(s.podInfo.pod.Namespace).Get(ctx, ref.Name, metav1.GetOptions{})
 	if err != nil {
-		return contents{}, unlessOptional(err, optional)
+		return volumeFiles{}, ignoreMissingIfOptional(err, optional)
 	}
-	return pick(object.Data, items, "Secret "+ref.Name, optional)
+	return selectKeys(object.Data, items, "Secret "+ref.Name, optional)
 }
 
-func unlessOptional(err error, optional *bool) error {
+func ignoreMissingIfOptional(err error, optional *bool) error {
 	if optional != nil && *optional && apierrors.IsNotFound(err) {
 		return nil
 	}
@@ -102,28 +102,28 @@ func unlessOptional(err error, optional *bool) error {
 }
 
 // pick keeps the listed keys under their listed paths, or all keys if none is listed.
-func pick(all contents, items []corev1.KeyToPath, what string, optional *bool) (contents, error) {
+func selectKeys(all volumeFiles, items []corev1.KeyToPath, objectName string, optional *bool) (volumeFiles, error) {
 	if len(items) == 0 {
 		return all, nil
 	}
-	picked := contents{}
+	picked := volumeFiles{}
 	for _, item := range items {
 		data, ok := all[item.Key]
 		if !ok && (optional == nil || !*optional) {
-			return nil, fmt.Errorf("%s has no key %q", what, item.Key)
+			return nil, fmt.Errorf("%s has no key %q", objectName, item.Key)
 		}
 		picked[item.Path] = data
 	}
 	return picked, nil
 }
 
-func (s *volumeSource) downward(items []corev1.DownwardAPIVolumeFile) (contents, error) {
-	all := contents{}
+func (s *volumeSource) downwardFiles(items []corev1.DownwardAPIVolumeFile) (volumeFiles, error) {
+	all := volumeFiles{}
 	for _, item := range items {
 		if item.FieldRef == nil {
 			return nil, fmt.Errorf("downward API file %q: resourceFieldRef is not known to the pod runner", item.Path)
 		}
-		value, err := s.facts.field(item.FieldRef.FieldPath)
+		value, err := s.podInfo.field(item.FieldRef.FieldPath)
 		if err != nil {
 			return nil, err
 		}
@@ -142,18 +142,18 @@ func (s *volumeSource) token(ctx context.Context, p *corev1.ServiceAccountTokenP
 	request := &authnv1.TokenRequest{Spec: authnv1.TokenRequestSpec{
 		ExpirationSeconds: p.ExpirationSeconds,
 		BoundObjectRef: &authnv1.BoundObjectReference{
-			Kind: "Pod", APIVersion: "v1", Name: s.facts.pod.Name, UID: s.facts.pod.UID,
+			Kind: "Pod", APIVersion: "v1", Name: s.podInfo.pod.Name, UID: s.podInfo.pod.UID,
 		},
 	}}
 	if p.Audience != "" {
 		request.Spec.Audiences = []string{p.Audience}
 	}
-	answer, err := s.client.CoreV1().ServiceAccounts(s.facts.pod.Namespace).
-		CreateToken(ctx, s.facts.pod.Spec.ServiceAccountName, request, metav1.CreateOptions{})
+	resp, err := s.client.CoreV1().ServiceAccounts(s.podInfo.pod.Namespace).
+		CreateToken(ctx, s.podInfo.pod.Spec.ServiceAccountName, request, metav1.CreateOptions{})
 	if err != nil {
 		return nil, fmt.Errorf("token for audience %q: %w", p.Audience, err)
 	}
-	s.tokens[p.Audience] = []byte(answer.Status.Token)
+	s.tokens[p.Audience] = []byte(resp.Status.Token)
 	return s.tokens[p.Audience], nil
 }
 
@@ -165,8 +165,8 @@ const dataLink = "..data"
 // layout that a kubelet uses, because programs that watch such files have to
 // cope with it: name -> ..data/name, ..data -> ..N. Nothing is touched if
 // nothing changed.
-func publish(dir string, files contents, generation int) error {
-	if same(dir, files) {
+func writeVolumeAtomically(dir string, files volumeFiles, generation int) error {
+	if isVolumeCurrent(dir, files) {
 		return nil
 	}
 	version := ".." + strconv.Itoa(generation)
@@ -211,7 +211,7 @@ func publish(dir string, files contents, generation int) error {
 
 // same tells whether the volume at dir holds these files already. A file that
 // has gone from files is not noticed: no source here takes a file away.
-func same(dir string, files contents) bool {
+func isVolumeCurrent(dir string, files volumeFiles) bool {
 	for path, data := range files {
 		held, err := os.ReadFile(filepath.Join(dir, dataLink, path))
 		if err != nil || !bytes.Equal(held, data) {

@@ -13,7 +13,7 @@ import (
 
 // A reader that holds a volume open sees the old or the new files, and the
 // files keep their names: that is what the links are for.
-func TestPublish(t *testing.T) {
+func TestWriteVolumeAtomically(t *testing.T) {
 	dir := t.TempDir()
 	read := func(name string) string {
 		t.Helper()
@@ -23,7 +23,7 @@ func TestPublish(t *testing.T) {
 		}
 		return string(data)
 	}
-	if err := publish(dir, contents{"root.pem": []byte("one"), "sub/token": []byte("t")}, 1); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 1); err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem") + read("sub/token"); got != "onet" {
@@ -35,13 +35,13 @@ func TestPublish(t *testing.T) {
 	}
 
 	// The same again changes nothing; other content changes the version.
-	if err := publish(dir, contents{"root.pem": []byte("one"), "sub/token": []byte("t")}, 2); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("one"), "sub/token": []byte("t")}, 2); err != nil {
 		t.Fatal(err)
 	}
 	if link, _ := os.Readlink(filepath.Join(dir, dataLink)); link != "..1" {
 		t.Errorf("an update without change made version %s", link)
 	}
-	if err := publish(dir, contents{"root.pem": []byte("two"), "sub/token": []byte("t")}, 3); err != nil {
+	if err := writeVolumeAtomically(dir, volumeFiles{"root.pem": []byte("two"), "sub/token": []byte("t")}, 3); err != nil {
 		t.Fatal(err)
 	}
 	if got := read("root.pem"); got != "two" {
@@ -59,7 +59,7 @@ func TestVolumeContents(t *testing.T) {
 			ObjectMeta: metav1.ObjectMeta{Name: "root", Namespace: "ns"},
 			Data:       map[string]string{"root-cert.pem": "PEM", "other": "o"},
 		}),
-		facts: facts{pod: pod},
+		podInfo: downwardAPI{pod: pod},
 	}
 	configMap := func(name string, optional bool, items ...corev1.KeyToPath) corev1.VolumeSource {
 		return corev1.VolumeSource{ConfigMap: &corev1.ConfigMapVolumeSource{

@@ -8,7 +8,7 @@ import (
 )
 
 // accept serves each connection of a listener, until that is closed: then it cuts them, and waits for their ends.
-func accept(listener net.Listener, serve func(context.Context, net.Conn)) error {
+func acceptLoop(listener net.Listener, serve func(context.Context, net.Conn)) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	var connections sync.WaitGroup
 	defer connections.Wait()
@@ -30,7 +30,7 @@ func accept(listener net.Listener, serve func(context.Context, net.Conn)) error 
 }
 
 // refuse ends a connection as a ztunnel does that takes none: by a reset.
-func refuse(conn net.Conn) error {
+func resetConn(conn net.Conn) error {
 	if tcp, ok := conn.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // without it, the client sees an end
 	}

@@ -25,7 +25,7 @@ type Directory struct {
 	services  map[string]*workloadapi.Service // by name on the wire; so below
 	workloads map[string]*workloadapi.Workload
 	policies  map[string]*security.Authorization
-	open      map[*admission]bool // connections that were admitted
+	admitted  map[*admittedConn]bool // connections that were admitted
 
 	// Resolve returns an address of a workload that has only a name. Nil: there are none.
 	Resolve func(host string) (netip.Addr, error)
@@ -64,7 +64,7 @@ func (d *Directory) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) 
 			}
 		}
 	}
-	d.review()
+	d.recheckAdmitted()
 	return rejected
 }
 
@@ -84,28 +84,28 @@ func (d *Directory) Route(to netip.AddrPort) (Hop, error) {
 	}
 	d.mu.RLock()
 	defer d.mu.RUnlock()
-	if s := d.service(to.Addr()); s != nil {
-		waypoint := waypointOf(s)
+	if s := d.serviceByIP(to.Addr()); s != nil {
+		waypoint := pickWaypoint(s)
 		switch {
 		case waypoint != nil:
-			return d.through(waypoint, to)
+			return d.hopViaWaypoint(waypoint, to)
 		case s.GetLoadBalancing().GetMode() == workloadapi.LoadBalancing_PASSTHROUGH:
 			return Hop{Address: to.String()}, nil
 		}
-		return d.endpoint(s, uint32(to.Port()))
+		return d.hopToEndpoint(s, uint32(to.Port()))
 	}
-	w := d.workload(to.Addr())
+	w := d.workloadByIP(to.Addr())
 	switch {
 	case w == nil:
 		return Hop{Address: to.String()}, nil
 	case w.Waypoint != nil:
-		return d.through(w.Waypoint, to)
+		return d.hopViaWaypoint(w.Waypoint, to)
 	}
-	return d.direct(w, uint32(to.Port()))
+	return d.hopToWorkload(w, uint32(to.Port()))
 }
 
 // service returns the one that an address belongs to: its own, or one of the smallest block that has it. Nil: it is no service's.
-func (d *Directory) service(ip netip.Addr) (found *workloadapi.Service) {
+func (d *Directory) serviceByIP(ip netip.Addr) (found *workloadapi.Service) {
 	bits := -1
 	for _, s := range d.services {
 		for _, a := range s.Addresses {
@@ -128,15 +128,15 @@ func (d *Directory) Lookup(host string) (addresses []netip.Addr, ok bool) {
 	d.mu.RLock()
 	defer d.mu.RUnlock()
 	host = strings.ToLower(host)
-	addresses, ok = d.named(host)
+	addresses, ok = d.lookupExact(host)
 	for !ok && host != "" {
 		_, host, _ = strings.Cut(host, ".")
-		addresses, ok = d.named("*." + host)
+		addresses, ok = d.lookupExact("*." + host)
 	}
 	return addresses, ok
 }
 
-func (d *Directory) named(host string) (addresses []netip.Addr, ok bool) {
+func (d *Directory) lookupExact(host string) (addresses []netip.Addr, ok bool) {
 	for _, s := range d.services {
 		if !strings.EqualFold(s.Hostname, host) {
 			continue
@@ -151,7 +151,7 @@ func (d *Directory) named(host string) (addresses []netip.Addr, ok bool) {
 			continue
 		}
 		for _, w := range d.workloads {
-			if w.Services[key(s)] == nil || w.Status != workloadapi.WorkloadStatus_HEALTHY {
+			if w.Services[serviceKey(s)] == nil || w.Status != workloadapi.WorkloadStatus_HEALTHY {
 				continue
 			}
 			for _, a := range w.Addresses {
@@ -165,7 +165,7 @@ func (d *Directory) named(host string) (addresses []netip.Addr, ok bool) {
 }
 
 // waypointOf returns the waypoint for the next connection to a service, nil if it has none.
-func waypointOf(s *workloadapi.Service) *workloadapi.GatewayAddress {
+func pickWaypoint(s *workloadapi.Service) *workloadapi.GatewayAddress {
 	sum := uint32(0)
 	for _, w := range s.WeightedWaypoints {
 		sum += w.Weight
@@ -184,11 +184,11 @@ func waypointOf(s *workloadapi.Service) *workloadapi.GatewayAddress {
 }
 
 // through leads to a waypoint, which is to connect to the address itself.
-func (d *Directory) through(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
+func (d *Directory) hopViaWaypoint(waypoint *workloadapi.GatewayAddress, to netip.AddrPort) (Hop, error) {
 	for _, s := range d.services {
 		host, ip := waypoint.GetHostname(), waypoint.GetAddress()
-		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace || ip != nil && hasBytes(s.Addresses, ip.Address) {
-			hop, err := d.endpoint(s, waypoint.HboneMtlsPort)
+		if host != nil && host.Hostname == s.Hostname && host.Namespace == s.Namespace || ip != nil && containsAddress(s.Addresses, ip.Address) {
+			hop, err := d.hopToEndpoint(s, waypoint.HboneMtlsPort)
 			if err != nil {
 				return Hop{}, fmt.Errorf("waypoint of %v: %w", to, err)
 			}
@@ -200,7 +200,7 @@ func (d *Directory) through(waypoint *workloadapi.GatewayAddress, to netip.AddrP
 }
 
 // endpoint leads to one of a service's healthy workloads.
-func (d *Directory) endpoint(s *workloadapi.Service, port uint32) (Hop, error) {
+func (d *Directory) hopToEndpoint(s *workloadapi.Service, port uint32) (Hop, error) {
 	type target struct {
 		w    *workloadapi.Workload
 		port uint32
@@ -210,21 +210,21 @@ func (d *Directory) endpoint(s *workloadapi.Service, port uint32) (Hop, error) {
 		if w.Status != workloadapi.WorkloadStatus_HEALTHY {
 			continue
 		}
-		for _, p := range w.Services[key(s)].GetPorts() {
+		for _, p := range w.Services[serviceKey(s)].GetPorts() {
 			if p.ServicePort == port && p.TargetPort != 0 {
 				targets = append(targets, target{w, p.TargetPort})
 			}
 		}
 	}
 	if len(targets) == 0 {
-		return Hop{}, fmt.Errorf("service %s has no healthy workload for port %d", key(s), port)
+		return Hop{}, fmt.Errorf("service %s has no healthy workload for port %d", serviceKey(s), port)
 	}
 	chosen := targets[rand.IntN(len(targets))] //nolint:gosec // as above
-	return d.direct(chosen.w, chosen.port)
+	return d.hopToWorkload(chosen.w, chosen.port)
 }
 
 // direct leads to a workload.
-func (d *Directory) direct(w *workloadapi.Workload, port uint32) (Hop, error) {
+func (d *Directory) hopToWorkload(w *workloadapi.Workload, port uint32) (Hop, error) {
 	ip, err := d.addressOf(w)
 	if err != nil {
 		return Hop{}, fmt.Errorf("workload %s: %w", w.Uid, err)
@@ -261,9 +261,9 @@ func identityOf(w *workloadapi.Workload) string {
 	return "spiffe://" + or(w.TrustDomain, "cluster.local") + "/ns/" + or(w.Namespace, "default") + "/sa/" + or(w.ServiceAccount, "default")
 }
 
-func key(s *workloadapi.Service) string { return s.Namespace + "/" + s.Hostname }
+func serviceKey(s *workloadapi.Service) string { return s.Namespace + "/" + s.Hostname }
 
-func hasBytes(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
+func containsAddress(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
 	for _, a := range addresses {
 		if bytes.Equal(a.Address, ip) {
 			return true
@@ -273,7 +273,7 @@ func hasBytes(addresses []*workloadapi.NetworkAddress, ip []byte) bool {
 }
 
 // workload returns the one whose own address it is, not that of a node with others on it; nil if there is none.
-func (d *Directory) workload(ip netip.Addr) *workloadapi.Workload {
+func (d *Directory) workloadByIP(ip netip.Addr) *workloadapi.Workload {
 	for _, w := range d.workloads {
 		if w.NetworkMode == workloadapi.NetworkMode_HOST_NETWORK {
 			continue

@@ -63,7 +63,7 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 	}
 	defer func() { _ = conn.Close() }() // one call was all
 	ctx = metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token, "ClusterID", ca.Cluster)
-	answer, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx,
+	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx,
 		&securityv1.IstioCertificateRequest{
 			Csr:              string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})),
 			ValidityDuration: int64(validity.Seconds()),
@@ -73,7 +73,7 @@ func (ca CA) Fetch(ctx context.Context, spiffe, token string, validity time.Dura
 	}
 
 	// The chain, leaf first; the last one is the root.
-	chain := answer.CertChain
+	chain := resp.CertChain
 	if len(chain) < 2 {
 		return nil, fmt.Errorf("certificate for %s: a chain of %d", spiffe, len(chain))
 	}

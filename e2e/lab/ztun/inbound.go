@@ -22,7 +22,7 @@ type Inbound struct {
 
 // Serve accepts redirected connections until the listener is closed, then cuts them.
 func (i *Inbound) Serve(listener net.Listener) error {
-	return accept(listener, func(ctx context.Context, conn net.Conn) {
+	return acceptLoop(listener, func(ctx context.Context, conn net.Conn) {
 		if err := i.serve(ctx, conn); err != nil && ctx.Err() == nil {
 			i.Logf("from %v: %v", conn.RemoteAddr(), err)
 		}
@@ -30,25 +30,25 @@ func (i *Inbound) Serve(listener net.Listener) error {
 }
 
 func (i *Inbound) serve(ctx context.Context, conn net.Conn) error {
-	to, err := original(conn)
+	to, err := originalDestination(conn)
 	if err != nil {
-		return errors.Join(err, refuse(conn))
+		return errors.Join(err, resetConn(conn))
 	}
-	release, err := i.Directory.Admit(Connection{From: remote(conn), To: to}, func() { _ = refuse(conn) })
+	release, err := i.Directory.Admit(Connection{From: remoteIP(conn), To: to}, func() { _ = resetConn(conn) })
 	if err != nil {
-		return errors.Join(err, refuse(conn))
+		return errors.Join(err, resetConn(conn))
 	}
 	defer release()
 	application, err := i.Dial(ctx, to.String())
 	if err != nil {
-		return errors.Join(err, refuse(conn))
+		return errors.Join(err, resetConn(conn))
 	}
-	join(application, conn)
+	relay(application, conn)
 	return nil
 }
 
 // remote is the address at the other end.
-func remote(conn net.Conn) netip.Addr {
+func remoteIP(conn net.Conn) netip.Addr {
 	address, err := netip.ParseAddrPort(conn.RemoteAddr().String())
 	if err != nil {
 		return netip.Addr{} // a tunnel's

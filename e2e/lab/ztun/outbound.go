@@ -19,12 +19,12 @@ const (
 	// OutboundPort is where [Capture] leads what programs of a pod send.
 	OutboundPort = 15001
 	// OwnMark is on the packets of whoever sends them on.
-	OwnMark = 0x539
+	BypassMark = 0x539
 )
 
 // redirection leads the TCP connections that leave a pod to OutboundPort, but for those with OwnMark, and those that come to it from elsewhere to
 // InboundPort, but for tunnels and for what the node sends, which are probes.
-const redirection = `*nat
+const captureAllRules = `*nat
 -A PREROUTING -s %[4]v -j ACCEPT
 -A PREROUTING -p tcp ! --dport %[5]d -j REDIRECT --to-ports %[3]d
 -A OUTPUT -o lo -j ACCEPT
@@ -36,22 +36,22 @@ COMMIT
 // Capture redirects the connections of programs in the current network namespace, those that they open and those that they get. It may be called again.
 // It needs iptables.
 func Capture(node netip.Addr) error {
-	return restore(fmt.Sprintf(redirection, OwnMark, OutboundPort, InboundPort, node, HBONEPort))
+	return restoreIptables(fmt.Sprintf(captureAllRules, BypassMark, OutboundPort, InboundPort, node, HBONEPort))
 }
 
 // outbound leads those TCP connections to OutboundPort that go to a block of addresses, but for those with OwnMark.
-const outbound = `*nat
+const capturePrefixRules = `*nat
 -A OUTPUT -p tcp -d %[3]v -m mark ! --mark %[1]d -j REDIRECT --to-ports %[2]d
 COMMIT
 `
 
 // CaptureTo redirects the connections that programs in the current network namespace open to a block of addresses, as [Capture] does with all.
-func CaptureTo(block netip.Prefix) error {
-	return restore(fmt.Sprintf(outbound, OwnMark, OutboundPort, block))
+func CapturePrefix(block netip.Prefix) error {
+	return restoreIptables(fmt.Sprintf(capturePrefixRules, BypassMark, OutboundPort, block))
 }
 
 // restore puts rules in force in the place of those that are there.
-func restore(rules string) error {
+func restoreIptables(rules string) error {
 	cmd := exec.Command("iptables-restore") //nolint:noctx // it takes milliseconds
 	cmd.Stdin = strings.NewReader(rules)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -61,11 +61,11 @@ func restore(rules string) error {
 }
 
 // Marked makes a dialer whose connections are not redirected.
-func Marked() *net.Dialer {
+func BypassDialer() *net.Dialer {
 	return &net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
-		var refused error
-		err := raw.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, OwnMark) })
-		return errors.Join(err, refused)
+		var sockErr error
+		err := raw.Control(func(fd uintptr) { sockErr = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, BypassMark) })
+		return errors.Join(err, sockErr)
 	}}
 }
 
@@ -86,7 +86,7 @@ type Outbound struct {
 // Serve accepts redirected connections until the listener is closed, then cuts them.
 func (o *Outbound) Serve(listener net.Listener) error {
 	defer o.close()
-	return accept(listener, func(ctx context.Context, conn net.Conn) {
+	return acceptLoop(listener, func(ctx context.Context, conn net.Conn) {
 		if err := o.serve(ctx, conn); err != nil && ctx.Err() == nil {
 			o.Logf("%s: %v", o.Identity.SPIFFE, err)
 		}
@@ -94,15 +94,15 @@ func (o *Outbound) Serve(listener net.Listener) error {
 }
 
 func (o *Outbound) serve(ctx context.Context, conn net.Conn) error {
-	to, err := original(conn)
+	to, err := originalDestination(conn)
 	if err != nil {
-		return errors.Join(err, refuse(conn))
+		return errors.Join(err, resetConn(conn))
 	}
 	next, err := o.Connect(ctx, to)
 	if err != nil {
-		return errors.Join(err, refuse(conn))
+		return errors.Join(err, resetConn(conn))
 	}
-	join(conn, next)
+	relay(conn, next)
 	return nil
 }
 
@@ -152,7 +152,7 @@ func (o *Outbound) close() {
 }
 
 // original is where a connection was to go before it was redirected.
-func original(conn net.Conn) (to netip.AddrPort, err error) {
+func originalDestination(conn net.Conn) (to netip.AddrPort, err error) {
 	tcp, ok := conn.(*net.TCPConn)
 	if !ok {
 		return to, fmt.Errorf("%T is not a TCP connection", conn)
@@ -162,11 +162,11 @@ func original(conn net.Conn) (to netip.AddrPort, err error) {
 		return to, err
 	}
 	var address *unix.IPv6Mreq // as large as the address that comes
-	var refused error
+	var sockErr error
 	err = raw.Control(func(fd uintptr) {
-		address, refused = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)
+		address, sockErr = unix.GetsockoptIPv6Mreq(int(fd), unix.SOL_IP, unix.SO_ORIGINAL_DST)
 	})
-	if err := errors.Join(err, refused); err != nil {
+	if err := errors.Join(err, sockErr); err != nil {
 		return to, fmt.Errorf("where a connection was to go: %w", err)
 	}
 	m := address.Multiaddr

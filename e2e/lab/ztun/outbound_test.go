@@ -18,10 +18,10 @@ import (
 )
 
 // podIP has all that the directory below knows. Node is the machine that it is on.
-var podIP, node = netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.0.1")
+var podIP, nodeIP = netip.MustParseAddr("10.0.0.5"), netip.MustParseAddr("10.0.0.1")
 
 // directory has a service with a waypoint, one without, and a pod with one.
-func directory() *Directory {
+func newTestDirectory() *Directory {
 	ip := func(text string) []*workloadapi.NetworkAddress {
 		return []*workloadapi.NetworkAddress{{Address: netip.MustParseAddr(text).AsSlice()}}
 	}
@@ -67,7 +67,7 @@ func TestRoute(t *testing.T) {
 		"10.97.0.1:443": {"192.0.2.7:8443", "", "spiffe://cluster.local/ns/default/sa/default"},
 		"10.97.0.2:443": {Address: "10.97.0.2:443"}, // in the block of a service that leaves connections as they are
 	} {
-		got, err := directory().Route(netip.MustParseAddrPort(to))
+		got, err := newTestDirectory().Route(netip.MustParseAddrPort(to))
 		if got != want || (err == nil) != (want != Hop{}) {
 			t.Errorf("%s: %+v, %v, want %+v", to, got, err, want)
 		}
@@ -78,14 +78,14 @@ func TestLookup(t *testing.T) {
 	for host, want := range map[string][]netip.Addr{
 		"With": {netip.MustParseAddr("10.96.0.1")}, "headless": {podIP}, "other": nil, "any.name.example.com": {netip.MustParseAddr("10.97.0.0")},
 	} {
-		if got, ok := directory().Lookup(host); !slices.Equal(got, want) || ok != (want != nil) {
+		if got, ok := newTestDirectory().Lookup(host); !slices.Equal(got, want) || ok != (want != nil) {
 			t.Errorf("%s: %v, %v, want %v", host, got, ok, want)
 		}
 	}
 }
 
 // A program that knows nothing of the mesh opens a connection to a service, and it comes to the waypoint with the program's identity.
-func TestOutbound(t *testing.T) {
+func TestOutboundRedirectsToWaypoint(t *testing.T) {
 	if os.Geteuid() != 0 {
 		if os.Getenv("CI") == "true" {
 			t.Fatal("CI has to run this as root: it makes network namespaces")
@@ -101,7 +101,7 @@ func TestOutbound(t *testing.T) {
 	}
 	defer func() { _ = pod.Close() }()
 	if err := pod.Do(func() error {
-		return errors.Join(netns.Alone(netip.PrefixFrom(podIP, 24)), Capture(node), Capture(node))
+		return errors.Join(netns.AddIsolatedLink(netip.PrefixFrom(podIP, 24)), Capture(nodeIP), Capture(nodeIP))
 	}); err != nil {
 		t.Fatal(err)
 	}
@@ -112,20 +112,20 @@ func TestOutbound(t *testing.T) {
 		}
 		return l
 	}
-	m := newMesh(t)
-	asked := make(chan string, 1)
+	m := newTestCA(t)
+	authorities := make(chan string, 1)
 	application := listen("127.0.0.1:0")
 	go func() {
 		_ = http.Serve(application, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })) // until it is closed
 	}()
-	waypoint := &Server{IP: podIP.String(), Identity: m.identity(serverID), Dial: pod.Dial, Service: func(_ context.Context, authority string) (string, bool) {
-		asked <- authority
+	waypoint := &Server{IP: podIP.String(), Identity: m.issue(serverID), Dial: pod.Dial, ResolveService: func(_ context.Context, authority string) (string, bool) {
+		authorities <- authority
 		return application.Addr().String(), true
 	}}
 	outbound := &Outbound{
-		Identity: m.identity(clientID), Directory: directory(), Logf: t.Logf,
+		Identity: m.issue(clientID), Directory: newTestDirectory(), Logf: t.Logf,
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
-			return pod.DialWith(ctx, Marked(), address)
+			return pod.DialWith(ctx, BypassDialer(), address)
 		},
 	}
 	for address, serve := range map[string]func(net.Listener) error{"10.0.0.5:15008": waypoint.Serve, "0.0.0.0:15001": outbound.Serve} {
@@ -149,15 +149,15 @@ func TestOutbound(t *testing.T) {
 	if _, err := c.Write([]byte("GET / HTTP/1.1\r\nHost: with\r\nConnection: close\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	answer, err := http.ReadResponse(bufio.NewReader(c), nil)
+	resp, err := http.ReadResponse(bufio.NewReader(c), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	_ = answer.Body.Close() // it has none
-	if answer.StatusCode != http.StatusTeapot {
-		t.Errorf("status %s", answer.Status)
+	_ = resp.Body.Close() // it has none
+	if resp.StatusCode != http.StatusTeapot {
+		t.Errorf("status %s", resp.Status)
 	}
-	if authority, peers := <-asked, waypoint.Peers(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
+	if authority, peers := <-authorities, waypoint.Peers(); authority != "10.96.0.1:80" || !slices.Equal(peers, []string{clientID}) {
 		t.Errorf("the waypoint was asked for %s by %q", authority, peers)
 	}
 }

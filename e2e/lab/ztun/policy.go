@@ -15,50 +15,50 @@ const PolicyType = "type.googleapis.com/istio.security.Authorization"
 
 // Connection is what a ztunnel knows of one when it decides.
 type Connection struct {
-	Client string     // the identity, trust domain/ns/…/sa/…; empty without mTLS
-	From   netip.Addr // where it comes from
-	To     netip.AddrPort
+	Principal string     // the identity, trust domain/ns/…/sa/…; empty without mTLS
+	From      netip.Addr // where it comes from
+	To        netip.AddrPort
 }
 
 // admission is a connection that was allowed, and is watched as long as it is open.
-type admission struct {
+type admittedConn struct {
 	Connection
-	cut func()
+	terminate func()
 }
 
 // Admit decides about a connection as a ztunnel does. One that is allowed is cut as soon as the policies say otherwise, until it is released.
-func (d *Directory) Admit(c Connection, cut func()) (release func(), err error) {
+func (d *Directory) Admit(c Connection, terminate func()) (release func(), err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.permit(c); err != nil {
+	if err := d.authorize(c); err != nil {
 		return nil, err
 	}
-	a := &admission{c, cut}
-	if d.open == nil {
-		d.open = map[*admission]bool{}
+	a := &admittedConn{c, terminate}
+	if d.admitted == nil {
+		d.admitted = map[*admittedConn]bool{}
 	}
-	d.open[a] = true
+	d.admitted[a] = true
 	return func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		delete(d.open, a)
+		delete(d.admitted, a)
 	}, nil
 }
 
 // review cuts what is no longer allowed.
-func (d *Directory) review() {
-	for a := range d.open {
-		if d.permit(a.Connection) != nil {
-			delete(d.open, a)
-			go a.cut() // which may take a lock
+func (d *Directory) recheckAdmitted() {
+	for a := range d.admitted {
+		if d.authorize(a.Connection) != nil {
+			delete(d.admitted, a)
+			go a.terminate() // which may take a lock
 		}
 	}
 }
 
 // permit returns why a connection is refused: a DENY policy of the workload matches, or it has ALLOW policies, and none does. Its policies are those of the
 // whole mesh, of its namespace, and those that select it.
-func (d *Directory) permit(c Connection) error {
-	to := d.workload(c.To.Addr())
+func (d *Directory) authorize(c Connection) error {
+	to := d.workloadByIP(c.To.Addr())
 	if to == nil {
 		return fmt.Errorf("no workload has the address %v", c.To.Addr())
 	}
@@ -87,61 +87,61 @@ func (d *Directory) permit(c Connection) error {
 func (c Connection) Matches(p *security.Authorization) bool {
 	return slices.ContainsFunc(p.Groups, func(rule *security.Group) bool {
 		return !slices.ContainsFunc(rule.Rules, func(clause *security.Rules) bool {
-			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.fits)
+			return len(clause.Matches) > 0 && !slices.ContainsFunc(clause.Matches, c.satisfies)
 		})
 	})
 }
 
 // fits compares with one alternative: each of its lists has to. One in which nothing is left that a ztunnel knows fits nobody.
-func (c Connection) fits(m *security.Match) bool {
+func (c Connection) satisfies(m *security.Match) bool {
 	var namespace, account string
-	if parts := strings.Split(c.Client, "/"); len(parts) == 5 {
+	if parts := strings.Split(c.Principal, "/"); len(parts) == 5 {
 		namespace, account = parts[2], parts[4]
 	}
-	client := func(s *security.StringMatch) bool { return c.Client != "" && textFits(s, c.Client) }
-	within := func(s *security.StringMatch) bool { return textFits(s, namespace) }
+	client := func(s *security.StringMatch) bool { return c.Principal != "" && matchesString(s, c.Principal) }
+	within := func(s *security.StringMatch) bool { return matchesString(s, namespace) }
 	is := func(s *security.ServiceAccountMatch) bool {
-		return c.Client != "" && s.Namespace == namespace && s.ServiceAccount == account
+		return c.Principal != "" && s.Namespace == namespace && s.ServiceAccount == account
 	}
-	lists := []comparison{
-		compare(m.Principals, m.NotPrincipals, client),
-		compare(m.Namespaces, m.NotNamespaces, within),
-		compare(m.ServiceAccounts, m.NotServiceAccounts, is),
-		compare(m.SourceIps, m.NotSourceIps, in(c.From)),
-		compare(m.DestinationIps, m.NotDestinationIps, in(c.To.Addr())),
-		compare(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool { return port == uint32(c.To.Port()) }),
+	lists := []matchResult{
+		matchLists(m.Principals, m.NotPrincipals, client),
+		matchLists(m.Namespaces, m.NotNamespaces, within),
+		matchLists(m.ServiceAccounts, m.NotServiceAccounts, is),
+		matchLists(m.SourceIps, m.NotSourceIps, cidrMatcher(c.From)),
+		matchLists(m.DestinationIps, m.NotDestinationIps, cidrMatcher(c.To.Addr())),
+		matchLists(m.DestinationPorts, m.NotDestinationPorts, func(port uint32) bool { return port == uint32(c.To.Port()) }),
 	}
-	return !slices.Contains(lists, differs) && slices.Contains(lists, agrees)
+	return !slices.Contains(lists, matchFailure) && slices.Contains(lists, matchSuccess)
 }
 
 // comparison is what comes of a pair of lists: what is wanted, and what is not.
-type comparison int
+type matchResult int
 
 const (
-	silent comparison = iota // both are empty
-	agrees
-	differs
+	matchUnset matchResult = iota // both are empty
+	matchSuccess
+	matchFailure
 )
 
-func compare[T any](wanted, unwanted []T, fits func(T) bool) comparison {
+func matchLists[T any](wanted, unwanted []T, matches func(T) bool) matchResult {
 	switch {
 	case len(wanted)+len(unwanted) == 0:
-		return silent
-	case len(wanted) > 0 && !slices.ContainsFunc(wanted, fits), slices.ContainsFunc(unwanted, fits):
-		return differs
+		return matchUnset
+	case len(wanted) > 0 && !slices.ContainsFunc(wanted, matches), slices.ContainsFunc(unwanted, matches):
+		return matchFailure
 	}
-	return agrees
+	return matchSuccess
 }
 
 // in returns whether an address lies in a block.
-func in(ip netip.Addr) func(*security.Address) bool {
+func cidrMatcher(ip netip.Addr) func(*security.Address) bool {
 	return func(block *security.Address) bool {
 		base, ok := netip.AddrFromSlice(block.Address)
 		return ok && netip.PrefixFrom(base, int(block.Length)).Masked().Contains(ip)
 	}
 }
 
-func textFits(m *security.StringMatch, s string) bool {
+func matchesString(m *security.StringMatch, s string) bool {
 	switch m := m.MatchType.(type) {
 	case *security.StringMatch_Exact:
 		return s == m.Exact

@@ -14,62 +14,62 @@ import (
 )
 
 // policy has one rule with one clause.
-func policy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
+func newPolicy(action security.Action, scope security.Scope, alternatives ...*security.Match) *security.Authorization {
 	return &security.Authorization{
 		Namespace: "default", Scope: scope, Action: action,
 		Groups: []*security.Group{{Rules: []*security.Rules{{Matches: alternatives}}}},
 	}
 }
 
-func exactly(s string) []*security.StringMatch {
+func exactMatch(s string) []*security.StringMatch {
 	return []*security.StringMatch{{MatchType: &security.StringMatch_Exact{Exact: s}}}
 }
 
-func TestPermit(t *testing.T) {
-	anybody := []*security.StringMatch{{MatchType: &security.StringMatch_Presence{Presence: &emptypb.Empty{}}}}
+func TestAuthorize(t *testing.T) {
+	anyPrincipal := []*security.StringMatch{{MatchType: &security.StringMatch_Presence{Presence: &emptypb.Empty{}}}}
 	front, other := "cluster.local/ns/web/sa/front", "cluster.local/ns/web/sa/other"
 	for name, c := range map[string]struct {
 		policies            map[string]*security.Authorization
 		front, other, plain bool // who may connect; plain is a client without an identity
 	}{
 		"none":              {nil, true, true, true},
-		"allow":             {map[string]*security.Authorization{"a": policy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{Principals: exactly(front)})}, true, false, false},
-		"deny":              {map[string]*security.Authorization{"a": policy(security.Action_DENY, security.Scope_NAMESPACE, &security.Match{Principals: exactly(front)})}, false, true, true},
-		"strict":            {map[string]*security.Authorization{"a": policy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{NotPrincipals: anybody})}, true, true, false},
-		"selected":          {map[string]*security.Authorization{"default/its": policy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactly(front)})}, false, true, true},
-		"another's":         {map[string]*security.Authorization{"default/not": policy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactly(front)})}, true, true, true},
-		"nothing is left":   {map[string]*security.Authorization{"a": policy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{})}, false, false, false},
+		"allow":             {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{Principals: exactMatch(front)})}, true, false, false},
+		"deny":              {map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_NAMESPACE, &security.Match{Principals: exactMatch(front)})}, false, true, true},
+		"strict":            {map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{NotPrincipals: anyPrincipal})}, true, true, false},
+		"selected":          {map[string]*security.Authorization{"default/its": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactMatch(front)})}, false, true, true},
+		"another's":         {map[string]*security.Authorization{"default/not": newPolicy(security.Action_DENY, security.Scope_WORKLOAD_SELECTOR, &security.Match{Principals: exactMatch(front)})}, true, true, true},
+		"nothing is left":   {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{})}, false, false, false},
 		"no rules, allow":   {map[string]*security.Authorization{"a": {Scope: security.Scope_GLOBAL}}, false, false, false},
-		"port and address":  {map[string]*security.Authorization{"a": policy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{DestinationPorts: []uint32{80}, SourceIps: []*security.Address{{Address: []byte{10, 1, 0, 0}, Length: 16}}})}, true, true, true},
-		"only another port": {map[string]*security.Authorization{"a": policy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{NotDestinationPorts: []uint32{80}})}, false, false, false},
+		"port and address":  {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{DestinationPorts: []uint32{80}, SourceIps: []*security.Address{{Address: []byte{10, 1, 0, 0}, Length: 16}}})}, true, true, true},
+		"only another port": {map[string]*security.Authorization{"a": newPolicy(security.Action_ALLOW, security.Scope_GLOBAL, &security.Match{NotDestinationPorts: []uint32{80}})}, false, false, false},
 	} {
 		d := Directory{policies: c.policies, workloads: map[string]*workloadapi.Workload{
 			"pod": {Namespace: "default", Addresses: [][]byte{podIP.AsSlice()}, AuthorizationPolicies: []string{"default/its"}},
 		}}
 		for client, want := range map[string]bool{front: c.front, other: c.other, "": c.plain} {
-			err := d.permit(Connection{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
+			err := d.authorize(Connection{client, netip.MustParseAddr("10.1.2.3"), netip.AddrPortFrom(podIP, 80)})
 			if (err == nil) != want {
 				t.Errorf("%s: %q: %v, want allowed: %v", name, client, err, want)
 			}
 		}
 	}
-	if (&Directory{}).permit(Connection{To: netip.AddrPortFrom(podIP, 80)}) == nil {
+	if (&Directory{}).authorize(Connection{To: netip.AddrPortFrom(podIP, 80)}) == nil {
 		t.Error("a workload that istiod has not told of takes connections")
 	}
 }
 
 // A tunnel that is open when a policy forbids it is cut, and no other one opens.
-func TestPolicyChange(t *testing.T) {
-	m := newMesh(t)
-	s, app, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := pool(t, m.identity(clientID), serverID, hbone)
+func TestPolicyChangeClosesDeniedTunnel(t *testing.T) {
+	m := newTestCA(t)
+	s, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, m.issue(clientID), serverID, hbone)
 	conn, err := p.Connect(t.Context(), app)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s.Directory.mu.Lock()
-	s.Directory.policies = map[string]*security.Authorization{"a": policy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{Principals: exactly("cluster.local/ns/default/sa/client")})}
-	s.Directory.review()
+	s.Directory.policies = map[string]*security.Authorization{"a": newPolicy(security.Action_DENY, security.Scope_GLOBAL, &security.Match{Principals: exactMatch("cluster.local/ns/default/sa/client")})}
+	s.Directory.recheckAdmitted()
 	s.Directory.mu.Unlock()
 	cut := make(chan error, 1)
 	go func() {

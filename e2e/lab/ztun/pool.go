@@ -32,16 +32,16 @@ type Pool struct {
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 	// Busy is how long new tunnels wait until they are sent, as on a node that has more to do. A peer that takes the answer to a PING for a
 	// sign that nothing is on its way is found out by it.
-	Busy time.Duration
+	OpenDelay time.Duration
 
-	connecting sync.Mutex // held while a connection is made
+	dialMu sync.Mutex // held while a connection is made
 
-	mu  sync.Mutex
-	use map[string]*connection // for new tunnels, by address
-	all []*connection
+	mu     sync.Mutex
+	active map[string]*pooledConn // for new tunnels, by address
+	conns  []*pooledConn
 }
 
-type connection struct {
+type pooledConn struct {
 	*hbonepeer.Conn
 	leaf *x509.Certificate
 }
@@ -51,12 +51,12 @@ type connection struct {
 func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) {
 	s, err := p.open(ctx, authority)
 	if err == nil {
-		err = s.Answered()
+		err = s.AwaitResponse()
 	}
 	if err != nil {
 		return nil, err
 	}
-	return tunnel{s, authority}, nil
+	return tunnelConn{s, authority}, nil
 }
 
 func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
@@ -64,12 +64,12 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	if err != nil {
 		return nil, err
 	}
-	if s := p.onExisting(address, authority); s != nil {
+	if s := p.openOnExisting(address, authority); s != nil {
 		return s, nil
 	}
-	p.connecting.Lock()
-	defer p.connecting.Unlock()
-	if s := p.onExisting(address, authority); s != nil { // made by another one
+	p.dialMu.Lock()
+	defer p.dialMu.Unlock()
+	if s := p.openOnExisting(address, authority); s != nil { // made by another one
 		return s, nil
 	}
 	c, err := p.connect(ctx, address)
@@ -78,31 +78,31 @@ func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, e
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.use == nil {
-		p.use = map[string]*connection{}
+	if p.active == nil {
+		p.active = map[string]*pooledConn{}
 	}
-	p.use[address] = c
-	p.all = append(p.all, c)
+	p.active[address] = c
+	p.conns = append(p.conns, c)
 	return c.Open(authority)
 }
 
 // onExisting opens a stream on the connection that there is, if that can take one.
-func (p *Pool) onExisting(address, authority string) *hbonepeer.Stream {
+func (p *Pool) openOnExisting(address, authority string) *hbonepeer.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c := p.use[address]
+	c := p.active[address]
 	if c == nil {
 		return nil
 	}
 	s, err := c.Open(authority)
 	if err != nil { // once it is full, ztunnel opens another for good
-		delete(p.use, address)
+		delete(p.active, address)
 		return nil
 	}
 	return s
 }
 
-func (p *Pool) connect(ctx context.Context, address string) (*connection, error) {
+func (p *Pool) connect(ctx context.Context, address string) (*pooledConn, error) {
 	raw, err := p.Dial(ctx, address)
 	if err != nil {
 		return nil, err
@@ -112,34 +112,34 @@ func (p *Pool) connect(ctx context.Context, address string) (*connection, error)
 		return nil, errors.Join(fmt.Errorf("HBONE handshake with %s: %w", address, err), raw.Close())
 	}
 	_, leaf := peerOf(secured)
-	c, err := hbonepeer.Client(secured)
+	c, err := hbonepeer.NewClientConn(secured)
 	if err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}
-	c.Busy = p.Busy
-	return &connection{c, leaf}, nil
+	c.HeadersDelay = p.OpenDelay
+	return &pooledConn{c, leaf}, nil
 }
 
 // Certificate is what the next hop showed on the last connection, nil without one.
 func (p *Pool) Certificate() *x509.Certificate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if len(p.all) == 0 {
+	if len(p.conns) == 0 {
 		return nil
 	}
-	return p.all[len(p.all)-1].leaf
+	return p.conns[len(p.conns)-1].leaf
 }
 
 // Draining tells how many connections have been sent a GOAWAY, and how many there have been in all.
-func (p *Pool) Draining() (goneAway, all int) {
+func (p *Pool) ConnCounts() (goneAway, all int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, c := range p.all {
-		if c.Away() {
+	for _, c := range p.conns {
+		if c.GoAwayReceived() {
 			goneAway++
 		}
 	}
-	return goneAway, len(p.all)
+	return goneAway, len(p.conns)
 }
 
 // Reset drops the connections in use for new tunnels, so that the next one
@@ -147,28 +147,28 @@ func (p *Pool) Draining() (goneAway, all int) {
 func (p *Pool) Reset() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.use = nil
+	p.active = nil
 }
 
 // Close cuts everything.
 func (p *Pool) Close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, c := range p.all {
+	for _, c := range p.conns {
 		c.Close()
 	}
-	p.use, p.all = nil, nil
+	p.active, p.conns = nil, nil
 }
 
 // HTTP returns a client whose every request goes through tunnels to authority,
 // whatever host its URL names. With keep, a tunnel carries many requests;
 // without, each has its own.
 func (p *Pool) HTTP(authority string, keep bool) *http.Client {
-	return Client(p.Connect, authority, keep)
+	return NewHTTPClient(p.Connect, authority, keep)
 }
 
 // Client is [Pool.HTTP] for connections that are made in another way.
-func Client(connect func(ctx context.Context, authority string) (net.Conn, error), authority string, keep bool) *http.Client {
+func NewHTTPClient(connect func(ctx context.Context, authority string) (net.Conn, error), authority string, keep bool) *http.Client {
 	return &http.Client{
 		Timeout: 10 * time.Second,
 		Transport: &http.Transport{

@@ -28,7 +28,7 @@ type Server struct {
 	Identity *Identity
 	// Service returns where a CONNECT leads that names a service, as HOST:PORT: who comes from another network knows no addresses here. Nil knows
 	// no service.
-	Service func(ctx context.Context, authority string) (address string, ok bool)
+	ResolveService func(ctx context.Context, authority string) (address string, ok bool)
 	// Directory has the policies. Nil: everybody may connect.
 	Directory *Directory
 	// Dial reaches the application; it is given IP:port.
@@ -39,7 +39,7 @@ type Server struct {
 }
 
 // Serve accepts connections until the listener is closed, then ends them.
-func (s *Server) Serve(listener net.Listener) error { return accept(listener, s.serveConn) }
+func (s *Server) Serve(listener net.Listener) error { return acceptLoop(listener, s.serveConn) }
 
 // Peers returns the identities that have opened tunnels, one entry for each.
 func (s *Server) Peers() []string {
@@ -55,8 +55,8 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 		return // the client has the alert
 	}
 	client, _ := peerOf(conn)
-	c, err := hbonepeer.Server(conn, func(st *hbonepeer.Stream, authority string) {
-		s.tunnel(ctx, tunnel{st, authority}, client, remote(raw))
+	c, err := hbonepeer.NewServerConn(conn, func(st *hbonepeer.Stream, authority string) {
+		s.serveTunnel(ctx, tunnelConn{st, authority}, client, remoteIP(raw))
 	})
 	if err != nil {
 		return // the client has gone
@@ -65,40 +65,40 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 }
 
 // address returns where the application listens that a CONNECT asks for.
-func (s *Server) address(ctx context.Context, authority string) (string, bool) {
+func (s *Server) resolveAuthority(ctx context.Context, authority string) (string, bool) {
 	host, _, err := net.SplitHostPort(authority)
-	if err != nil || host == s.IP || s.Service == nil {
+	if err != nil || host == s.IP || s.ResolveService == nil {
 		return authority, err == nil && host == s.IP
 	}
-	return s.Service(ctx, authority)
+	return s.ResolveService(ctx, authority)
 }
 
-func (s *Server) tunnel(ctx context.Context, st tunnel, client string, from netip.Addr) {
-	address, ok := s.address(ctx, st.remote)
+func (s *Server) serveTunnel(ctx context.Context, st tunnelConn, client string, from netip.Addr) {
+	address, ok := s.resolveAuthority(ctx, st.authority)
 	if !ok {
-		_ = st.Answer(http.StatusBadRequest) // the client may have gone; so below
+		_ = st.Respond(http.StatusBadRequest) // the client may have gone; so below
 		return
 	}
 	release, err := s.admit(st, client, from, address)
 	if err != nil {
-		_ = st.Answer(http.StatusUnauthorized)
+		_ = st.Respond(http.StatusUnauthorized)
 		return
 	}
 	defer release()
 	application, err := s.Dial(ctx, address)
 	if err != nil {
-		_ = st.Answer(http.StatusServiceUnavailable)
+		_ = st.Respond(http.StatusServiceUnavailable)
 		return
 	}
 	s.mu.Lock()
 	s.peers = append(s.peers, client)
 	s.mu.Unlock()
-	_ = st.Answer(http.StatusOK)
-	join(application, st)
+	_ = st.Respond(http.StatusOK)
+	relay(application, st)
 }
 
 // admit asks the policies. A tunnel that they allow is reset when they no longer do.
-func (s *Server) admit(st tunnel, client string, from netip.Addr, address string) (release func(), err error) {
+func (s *Server) admit(st tunnelConn, client string, from netip.Addr, address string) (release func(), err error) {
 	if s.Directory == nil {
 		return func() {}, nil
 	}
@@ -110,19 +110,19 @@ func (s *Server) admit(st tunnel, client string, from netip.Addr, address string
 }
 
 // join hands on what comes from either side until both have ended, and closes them.
-func join(application, st net.Conn) {
+func relay(application, st net.Conn) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		hand(application, st)
+		copyAndCloseWrite(application, st)
 	}()
-	hand(st, application)
+	copyAndCloseWrite(st, application)
 	<-done
 	_, _ = application.Close(), st.Close() // both directions are over
 }
 
 // hand copies one direction to its end.
-func hand(to, from net.Conn) {
+func copyAndCloseWrite(to, from net.Conn) {
 	_, _ = io.Copy(to, from) // the other direction learns of a failure
 	if half, ok := to.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite() // as above

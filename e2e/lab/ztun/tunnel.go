@@ -12,13 +12,13 @@ import (
 )
 
 // tunnel is a stream as the connection that an application has of it.
-type tunnel struct {
+type tunnelConn struct {
 	*hbonepeer.Stream
-	remote string
+	authority string
 }
 
 // Read takes a reset with NO_ERROR or CANCEL for an end, as ztunnel does.
-func (t tunnel) Read(p []byte) (int, error) {
+func (t tunnelConn) Read(p []byte) (int, error) {
 	n, err := t.Stream.Read(p)
 	var reset *hbonepeer.ResetError
 	if errors.As(err, &reset) && (reset.Code == http2.ErrCodeNo || reset.Code == http2.ErrCodeCancel) {
@@ -29,7 +29,7 @@ func (t tunnel) Read(p []byte) (int, error) {
 
 // Close is what ztunnel makes of an application that has gone: the end of our
 // direction, and CANCEL if more comes for it.
-func (t tunnel) Close() error {
+func (t tunnelConn) Close() error {
 	err := t.CloseWrite()
 	go func() {
 		if n, _ := t.Stream.Read(make([]byte, 1)); n > 0 {
@@ -39,15 +39,15 @@ func (t tunnel) Close() error {
 	return err
 }
 
-func (t tunnel) LocalAddr() net.Addr  { return address("tunnel") }
-func (t tunnel) RemoteAddr() net.Addr { return address(t.remote) }
+func (t tunnelConn) LocalAddr() net.Addr  { return tunnelAddr("tunnel") }
+func (t tunnelConn) RemoteAddr() net.Addr { return tunnelAddr(t.authority) }
 
 // Deadlines are not kept: net/http's client has timers of its own.
-func (t tunnel) SetDeadline(time.Time) error      { return nil }
-func (t tunnel) SetReadDeadline(time.Time) error  { return nil }
-func (t tunnel) SetWriteDeadline(time.Time) error { return nil }
+func (t tunnelConn) SetDeadline(time.Time) error      { return nil }
+func (t tunnelConn) SetReadDeadline(time.Time) error  { return nil }
+func (t tunnelConn) SetWriteDeadline(time.Time) error { return nil }
 
-type address string
+type tunnelAddr string
 
-func (address) Network() string  { return "hbone" }
-func (a address) String() string { return string(a) }
+func (tunnelAddr) Network() string  { return "hbone" }
+func (a tunnelAddr) String() string { return string(a) }

@@ -20,14 +20,14 @@ import (
 )
 
 // mesh is a root that signs workloads, in the place of istiod.
-type mesh struct {
+type testCA struct {
 	t    *testing.T
 	root *testpki.Certificate
 }
 
-func newMesh(t *testing.T) *mesh { return &mesh{t, testpki.NewCA("mesh")} }
+func newTestCA(t *testing.T) *testCA { return &testCA{t, testpki.NewCA("mesh")} }
 
-func (m *mesh) identity(spiffe string) *Identity {
+func (m *testCA) issue(spiffe string) *Identity {
 	return &Identity{SPIFFE: spiffe, Roots: m.root.Pool(), Certificate: m.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS()}
 }
 
@@ -38,14 +38,14 @@ const (
 
 // serve runs an application and a Server in front of it, and returns the
 // application's address and the HBONE one.
-func serve(t *testing.T, m *mesh, handler http.HandlerFunc) (s *Server, application, hbone string) {
+func startServer(t *testing.T, m *testCA, handler http.HandlerFunc) (s *Server, application, hbone string) {
 	app := httptest.NewServer(handler)
 	t.Cleanup(app.Close)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = &Server{IP: "127.0.0.1", Identity: m.identity(serverID), Dial: dial, Directory: &Directory{
+	s = &Server{IP: "127.0.0.1", Identity: m.issue(serverID), Dial: dialTCP, Directory: &Directory{
 		workloads: map[string]*workloadapi.Workload{"pod": {Namespace: "default", Addresses: [][]byte{{127, 0, 0, 1}}}},
 	}}
 	done := make(chan error)
@@ -59,50 +59,50 @@ func serve(t *testing.T, m *mesh, handler http.HandlerFunc) (s *Server, applicat
 	return s, strings.TrimPrefix(app.URL, "http://"), listener.Addr().String()
 }
 
-func dial(ctx context.Context, address string) (net.Conn, error) {
+func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
 }
 
-func pool(t *testing.T, id *Identity, peer, hbone string) *Pool {
-	p := &Pool{Identity: id, Peer: peer, Dial: dial,
+func newTestPool(t *testing.T, id *Identity, peer, hbone string) *Pool {
+	p := &Pool{Identity: id, Peer: peer, Dial: dialTCP,
 		Address: func(context.Context) (string, error) { return hbone, nil }}
 	t.Cleanup(p.Close)
 	return p
 }
 
 func TestTunnelCarriesHTTP(t *testing.T) {
-	m := newMesh(t)
-	s, app, hbone := serve(t, m, func(w http.ResponseWriter, r *http.Request) {
+	m := newTestCA(t)
+	s, app, hbone := startServer(t, m, func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body) // shown in the answer
 		_, _ = w.Write([]byte(r.Method + " " + string(body)))
 	})
-	p := pool(t, m.identity(clientID), serverID, hbone)
+	p := newTestPool(t, m.issue(clientID), serverID, hbone)
 	for _, keep := range []bool{true, false} {
 		client := p.HTTP(app, keep)
 		for range 3 {
-			answer, err := client.Post("http://any.host/x", "text/plain", strings.NewReader("hello"))
+			resp, err := client.Post("http://any.host/x", "text/plain", strings.NewReader("hello"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			body, err := io.ReadAll(answer.Body)
+			body, err := io.ReadAll(resp.Body)
 			if err != nil || string(body) != "POST hello" {
 				t.Fatalf("answer %q, %v", body, err)
 			}
-			_ = answer.Body.Close() // read to its end
+			_ = resp.Body.Close() // read to its end
 		}
 	}
 	if peers := s.Peers(); len(peers) != 4 || peers[0] != clientID { // one kept tunnel, three short ones
 		t.Errorf("the server saw %q", peers)
 	}
-	if _, all := p.Draining(); all != 1 {
+	if _, all := p.ConnCounts(); all != 1 {
 		t.Errorf("%d connections for one client, want 1", all)
 	}
 }
 
-func TestTunnelRefused(t *testing.T) {
-	m := newMesh(t)
-	_, _, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := pool(t, m.identity(clientID), "", hbone)
+func TestConnectErrorStatuses(t *testing.T) {
+	m := newTestCA(t)
+	_, _, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, m.issue(clientID), "", hbone)
 	for authority, want := range map[string]hbonepeer.StatusError{
 		"127.0.0.2:80": 400, // not this workload
 		"127.0.0.1:1":  503, // nobody there
@@ -117,67 +117,67 @@ func TestTunnelRefused(t *testing.T) {
 
 // Neither side talks to a stranger.
 func TestIdentityIsChecked(t *testing.T) {
-	m := newMesh(t)
-	_, app, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
+	m := newTestCA(t)
+	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
-	if _, err := pool(t, m.identity(clientID), "spiffe://cluster.local/ns/default/sa/other", hbone).Connect(ctx, app); err == nil {
+	if _, err := newTestPool(t, m.issue(clientID), "spiffe://cluster.local/ns/default/sa/other", hbone).Connect(ctx, app); err == nil {
 		t.Error("a server with the wrong identity was accepted")
 	}
-	stranger := newMesh(t).identity(clientID)
-	if _, err := pool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
+	stranger := newTestCA(t).issue(clientID)
+	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("a client and a server of different meshes have talked")
 	}
-	stranger.Roots = m.identity(clientID).Roots // now only the server can object
-	if _, err := pool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
+	stranger.Roots = m.issue(clientID).Roots // now only the server can object
+	if _, err := newTestPool(t, stranger, "", hbone).Connect(ctx, app); err == nil {
 		t.Error("the server accepted a client of another mesh")
 	}
 }
 
 // flushing sends every piece at once: a tunnel must not hold bytes back.
-type flushing struct {
+type flushWriter struct {
 	io.Writer
 	flush func() error
 }
 
-func (f flushing) Write(p []byte) (int, error) {
+func (f flushWriter) Write(p []byte) (int, error) {
 	n, err := f.Writer.Write(p)
 	return n, errors.Join(err, f.flush())
 }
 
 // Ztunnel has a hundred tunnels on a connection, and then another connection.
-func TestManyTunnels(t *testing.T) {
-	m := newMesh(t)
-	_, app, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
-	p := pool(t, m.identity(clientID), serverID, hbone)
+func TestPoolDialsWhenConnectionIsFull(t *testing.T) {
+	m := newTestCA(t)
+	_, app, hbone := startServer(t, m, func(http.ResponseWriter, *http.Request) {})
+	p := newTestPool(t, m.issue(clientID), serverID, hbone)
 	for i := range 2*hbonepeer.MaxTunnels + 1 {
 		conn, err := p.Connect(t.Context(), app)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = conn.Close() }()
-		if _, all := p.Draining(); all != i/hbonepeer.MaxTunnels+1 {
+		if _, all := p.ConnCounts(); all != i/hbonepeer.MaxTunnels+1 {
 			t.Fatalf("%d connections for %d tunnels", all, i+1)
 		}
 	}
 }
 
 // After GOAWAY new tunnels take a new connection, and open ones go on.
-func TestGoAway(t *testing.T) {
-	m := newMesh(t)
+func TestPoolSwitchesConnectionOnGoAway(t *testing.T) {
+	m := newTestCA(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = listener.Close() })
-	id := m.identity(serverID)
+	id := m.issue(serverID)
 	// An echo through the tunnel, on a server that says GOAWAY after its first answer.
 	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Connection", "close")
 		w.WriteHeader(http.StatusOK)
 		flush := http.NewResponseController(w).Flush
 		_ = flush() // the copy below finds out
-		_, _ = io.Copy(flushing{w, flush}, r.Body)
+		_, _ = io.Copy(flushWriter{w, flush}, r.Body)
 	})
 	go func() {
 		for {
@@ -196,13 +196,13 @@ func TestGoAway(t *testing.T) {
 		}
 	}()
 
-	p := pool(t, m.identity(clientID), serverID, listener.Addr().String())
+	p := newTestPool(t, m.issue(clientID), serverID, listener.Addr().String())
 	held, err := p.Connect(context.Background(), "10.0.0.1:80")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(10 * time.Millisecond) {
-		if gone, all := p.Draining(); gone == 1 && all == 1 {
+		if gone, all := p.ConnCounts(); gone == 1 && all == 1 {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -213,7 +213,7 @@ func TestGoAway(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, all := p.Draining(); all != 2 {
+	if _, all := p.ConnCounts(); all != 2 {
 		t.Errorf("%d connections, want 2", all)
 	}
 	for _, c := range []net.Conn{held, other} {

@@ -5,4 +5,4 @@ package on
 import "os"
 
 // Set is the error of setting the environment, nil for success.
-var Set = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")
+var SetenvErr = os.Setenv("AMBIENT_ENABLE_MULTI_NETWORK", "true")

@@ -24,10 +24,10 @@ import (
 
 // authorize puts the two filters into a chain that istiod makes of a policy of action CUSTOM, for paths below /authz, and returns the route of
 // these. Requests there are GET, or POST with a body.
-func authorize(hcm object, pod any) object {
-	any1 := object{"any": true}
+func addExtAuthzFilters(hcm object, pod any) object {
+	anyPrincipal := object{"any": true}
 	rules := object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
-		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}}, "principals": []any{any1}}}}
+		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}}, "principals": []any{anyPrincipal}}}}
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, 0,
 		any(object{"name": "envoy.filters.http.rbac", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
@@ -41,17 +41,17 @@ func authorize(hcm object, pod any) object {
 }
 
 // askAboutTCP is the filter for connections.
-var askAboutTCP = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
+var tcpExtAuthzFilter = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
 	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp", "transport_api_version": "V3",
 	"grpc_service": object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
 
 // authorization says what the last part of a path names.
-type authorization struct {
+type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
 	side *sidebyside.Side
 }
 
-func (s *authorization) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	path, query, _ := strings.Cut(q.GetAttributes().GetRequest().GetHttp().GetPath(), "?")
 	if q.GetAttributes().GetRequest() == nil { // a connection: the service that it is for says what is wanted
 		to := q.GetAttributes().GetDestination().GetAddress().GetSocketAddress()
@@ -71,17 +71,17 @@ func (s *authorization) Check(ctx context.Context, q *servicev3.CheckRequest) (*
 		return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{
 			Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}}}, nil
 	case "/authz/hangs":
-		close(arrival(s.side, query))
+		close(syncPoint(s.side, query))
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
 	return nil, errors.New("this service fails")
 }
 
-func serveAuthorization(s *sidebyside.Side) string {
+func startAuthzServer(s *sidebyside.Side) string {
 	l := s.Listen()
 	server := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(server, &authorization{side: s})
+	servicev3.RegisterAuthorizationServer(server, &authzServer{side: s})
 	go func() { _ = server.Serve(l) }() // ends with the listener
 	return l.Addr().String()
 }

@@ -31,10 +31,10 @@ import (
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
-var list = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+var printDifferences = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
 
 // compared are the operators that tell of a fault. The port of the client tells the lines apart.
-var compared = []string{
+var faultOperators = []string{
 	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS", "UPSTREAM_TRANSPORT_FAILURE_REASON",
 	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL", "BYTES_RECEIVED", "BYTES_SENT",
 	"UPSTREAM_REQUEST_ATTEMPT_COUNT", "UPSTREAM_CLUSTER_RAW", "UPSTREAM_HOST", "ROUTE_NAME", "GRPC_STATUS", "RESP(CONTENT-TYPE)",
@@ -44,17 +44,17 @@ var compared = []string{
 type object = map[string]any
 
 // faultService is what the two proxies get: routes and clusters that go wrong in one way each.
-func faultService(s *sidebyside.Side, r *testmesh.Resources) {
+func configureFaults(s *sidebyside.Side, r *testmesh.Resources) {
 	for _, l := range r.Listeners {
 		switch l["name"] {
 		case "main_internal":
-			addRoutes(l, s)
-			addTCP(l, s)
+			addFaultRoutes(l, s)
+			addTCPServices(l, s)
 		case "connect_terminate":
-			manager(l)["access_log"] = operatorLoggers(s)
+			connectionManager(l)["access_log"] = operatorLoggers(s)
 		}
 	}
-	plain := func(name, address string, extra object) {
+	addCluster := func(name, address string, extra object) {
 		endpoints := []any{}
 		if host, port, err := net.SplitHostPort(address); err == nil { // else there are none
 			n, err := net.LookupPort("tcp", port)
@@ -71,42 +71,42 @@ func faultService(s *sidebyside.Side, r *testmesh.Resources) {
 	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 	http2 := object{"typed_extension_protocol_options": object{options: object{
 		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}}}}}
-	plain("empty", "", nil)
-	plain("closed", s.Network+".2:1", nil)
-	plain("overflow", s.Network+".2:1", object{"circuit_breakers": object{"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}}}})
-	address := serveHTTP2(s)
-	plain("http2", address, http2)
-	plain("limits", serveLimits(s), http2)
-	plain("authz", serveAuthorization(s), http2)
-	plain("logs", serveLogs(s), http2)
-	plain("short", address, object{"typed_extension_protocol_options": object{options: object{
+	addCluster("empty", "", nil)
+	addCluster("closed", s.Network+".2:1", nil)
+	addCluster("overflow", s.Network+".2:1", object{"circuit_breakers": object{"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}}}})
+	address := startHTTP2Server(s)
+	addCluster("http2", address, http2)
+	addCluster("limits", startRateLimitServer(s), http2)
+	addCluster("authz", startAuthzServer(s), http2)
+	addCluster("logs", startLogService(s), http2)
+	addCluster("short", address, object{"typed_extension_protocol_options": object{options: object{
 		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}},
 		"common_http_protocol_options": object{"max_stream_duration": "1s"}}}})
-	plain("dropped", address, http2)
-	dropping(r, 1_000_000)
-	plain("nearly-dropped", address, http2)
-	dropping(r, 999_999)
-	plain("unresolved", "no-such-host.invalid:80", object{"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false})
-	plain("tls", serveTLS(s), object{"transport_socket": upstreamTLS(r)})
-	plain("collector", s.Network+".2:1", nil) // nobody reads the spans: what counts is that requests have them
+	addCluster("dropped", address, http2)
+	setDropOverload(r, 1_000_000)
+	addCluster("nearly-dropped", address, http2)
+	setDropOverload(r, 999_999)
+	addCluster("unresolved", "no-such-host.invalid:80", object{"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false})
+	addCluster("tls", startTLSServer(s), object{"transport_socket": upstreamTLSSocket(r)})
+	addCluster("collector", s.Network+".2:1", nil) // nobody reads the spans: what counts is that requests have them
 }
 
 // dropping makes the cluster that was added last refuse so many of a million requests.
-func dropping(r *testmesh.Resources, millionths int) {
+func setDropOverload(r *testmesh.Resources, millionths int) {
 	r.Clusters[len(r.Clusters)-1]["load_assignment"].(object)["policy"] = object{"drop_overloads": []any{
 		object{"category": "all", "drop_percentage": object{"numerator": millionths, "denominator": "MILLION"}}}}
 }
 
 // manager is the connection manager of a listener's first chain.
-func manager(listener object) object {
+func connectionManager(listener object) object {
 	chain := listener["filter_chains"].([]any)[0].(object)
 	return chain["filters"].([]any)[0].(object)["typed_config"].(object)
 }
 
 // addRoutes puts routes before the one that there is, which leads to the pod.
-func addRoutes(listener object, s *sidebyside.Side) {
-	hcm := manager(listener)
-	hcm["access_log"], hcm["forward_client_cert_details"] = logger(s), "ALWAYS_FORWARD_ONLY"
+func addFaultRoutes(listener object, s *sidebyside.Side) {
+	hcm := connectionManager(listener)
+	hcm["access_log"], hcm["forward_client_cert_details"] = accessLoggers(s), "ALWAYS_FORWARD_ONLY"
 	hcm["tracing"] = object{"random_sampling": object{"value": 100}, "provider": object{"name": "zipkin", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector", "collector_endpoint": "/", "collector_endpoint_version": "HTTP_JSON"}}}
 	filters := hcm["http_filters"].([]any)
@@ -118,9 +118,9 @@ func addRoutes(listener object, s *sidebyside.Side) {
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation", "mutations": object{
 			"request_mutations": []any{object{"append": object{"header": object{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}}}}}}}, router)
 	vhost := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
-	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, someMetadata("virtual host")
+	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, sampleMetadata("virtual host")
 	routes := vhost["routes"].([]any)
-	routes[0].(object)["metadata"] = someMetadata("route")
+	routes[0].(object)["metadata"] = sampleMetadata("route")
 	pod := routes[0].(object)["route"].(object)["cluster"]
 	var added []any
 	route := func(path string, action object) {
@@ -158,7 +158,7 @@ func addRoutes(listener object, s *sidebyside.Side) {
 			"envoy.filters.http.fault": object{"@type": fault, "abort": object{"http_status": 555, "percentage": all}}}},
 		object{"name": "delay", "match": object{"prefix": "/delay"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
 			"envoy.filters.http.fault": object{"@type": fault, "delay": object{"fixed_delay": "0.05s", "percentage": all}}}})
-	added = append(append(added, limits(hcm, pod)...), authorize(hcm, pod))
+	added = append(append(added, addRateLimitFilters(hcm, pod)...), addExtAuthzFilters(hcm, pod))
 	vhost["routes"] = append(added, routes...)
 }
 
@@ -170,17 +170,17 @@ var tcpServices = []struct {
 	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", object{"max_connect_attempts": 2}}, {"tcp-no-cluster", "not-there", nil},
 	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", object{"max_downstream_connection_duration": "2s"}}, {"tcp-idle", "", object{"idle_timeout": "2s"}},
 	{"tcp-authorized", "", nil}, {"tcp-unauthorized", "", nil}, {"tcp-authz-fails", "", nil},
-	{resetting, "", nil},
-	{unconfigured, "", nil},
+	{tcpResetService, "", nil},
+	{missingECDSService, "", nil},
 }
 
 // resetting is a service whose pod answers, and then resets the connection.
-const resetting = "tcp-reset"
+const tcpResetService = "tcp-reset"
 
 // unconfigured is a service of HTTP, one of whose filters has no configuration: that was to come by itself (ECDS), and does not.
-const unconfigured = "unconfigured"
+const missingECDSService = "unconfigured"
 
-func addUnconfigured(s *sidebyside.Side) object {
+func missingECDSManager(s *sidebyside.Side) object {
 	source := object{"ads": object{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
 	if s.Name == "Envoy" { // it has no control plane here
 		file := filepath.Join(s.Dir, "extensions.yaml")
@@ -191,8 +191,8 @@ func addUnconfigured(s *sidebyside.Side) object {
 	}
 	return object{"name": "envoy.filters.network.http_connection_manager", "typed_config": object{
 		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
-		"stat_prefix": unconfigured, "access_log": logger(s),
-		"route_config": object{"name": unconfigured, "virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
+		"stat_prefix": missingECDSService, "access_log": accessLoggers(s),
+		"route_config": object{"name": missingECDSService, "virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
 			object{"name": "default", "match": object{"prefix": "/"}, "direct_response": object{"status": 200}}}}}},
 		"http_filters": []any{
 			object{"name": "extensions.istio.io/trafficextension/default.missing", "config_discovery": object{"config_source": source, "type_urls": []any{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"}}},
@@ -202,7 +202,7 @@ func addUnconfigured(s *sidebyside.Side) object {
 
 func tcpAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
 
-func addTCP(listener object, s *sidebyside.Side) {
+func addTCPServices(listener object, s *sidebyside.Side) {
 	chains := listener["filter_chains"].([]any)
 	pod := chains[0].(object)["name"]
 	ranges := listener["filter_chain_matcher"].(object)["matcher_tree"].(object)["custom_match"].(object)["typed_config"].(object)
@@ -212,14 +212,14 @@ func addTCP(listener object, s *sidebyside.Side) {
 		if t.cluster == "" {
 			cluster = pod
 		}
-		proxy := object{"@type": "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix": t.name, "cluster": cluster, "access_log": logger(s)}
+		proxy := object{"@type": "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix": t.name, "cluster": cluster, "access_log": accessLoggers(s)}
 		maps.Copy(proxy, t.extra)
 		filters := []any{object{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
 		if strings.Contains(t.name, "auth") {
-			filters = slices.Insert(filters, 0, any(askAboutTCP))
+			filters = slices.Insert(filters, 0, any(tcpExtAuthzFilter))
 		}
-		if t.name == unconfigured {
-			filters = []any{addUnconfigured(s)}
+		if t.name == missingECDSService {
+			filters = []any{missingECDSManager(s)}
 		}
 		chains = append(chains, object{"name": t.name, "filters": filters})
 		b, err := json.Marshal(match[0])
@@ -239,9 +239,9 @@ func addTCP(listener object, s *sidebyside.Side) {
 
 func logFile(s *sidebyside.Side) string { return filepath.Join(s.Dir, "log") }
 
-func logger(s *sidebyside.Side) []any {
+func accessLoggers(s *sidebyside.Side) []any {
 	format := object{"port": "%DOWNSTREAM_REMOTE_PORT%"}
-	for _, op := range compared {
+	for _, op := range faultOperators {
 		format[op] = "%" + op + "%"
 	}
 	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), shapeLoggers(s), serviceLoggers()), fileLogger(logFile(s), object{"json_format": format}))
@@ -253,12 +253,12 @@ func fileLogger(path string, format object) object {
 }
 
 // fault is one of testdata/faults.txt.
-type fault struct {
-	name, kind, what string
-	flags            string // that Envoy logs
+type faultCase struct {
+	name, kind, request string
+	envoyFlags          string // that Envoy logs
 }
 
-func faults(t *testing.T) (all []fault) {
+func readFaults(t *testing.T) (all []faultCase) {
 	t.Helper()
 	f, err := os.Open("testdata/faults.txt")
 	testutil.NoError(t, err)
@@ -269,29 +269,29 @@ func faults(t *testing.T) (all []fault) {
 			if len(parts) != 4 {
 				t.Fatalf("testdata/faults.txt: %q is not “name | kind | what | flags”", line)
 			}
-			all = append(all, fault{parts[0], parts[1], parts[2], parts[3]})
+			all = append(all, faultCase{parts[0], parts[1], parts[2], parts[3]})
 		}
 	}
 	return all
 }
 
 // produce makes a fault happen, on a connection of its own, and returns the client's port.
-func produce(s *sidebyside.Side, f fault) (port int, err error) {
+func triggerFault(s *sidebyside.Side, f faultCase) (port int, err error) {
 	c := s.Client() // whose connection stays open until the test ends: its port is to be nobody else's
-	method, path, _ := strings.Cut(f.what, " ")
+	method, path, _ := strings.Cut(f.request, " ")
 	switch f.kind {
-	case "http", "http2", "grpc", "leaves", "leaves2", unconfigured:
+	case "http", "http2", "grpc", "leaves", "leaves2", missingECDSService:
 		authority := sidebyside.Authority
-		if f.kind == unconfigured {
+		if f.kind == missingECDSService {
 			authority = tcpAuthority(len(tcpServices) - 1)
 		}
 		client := c.HTTP(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), responseTimeout)
 		defer cancel()
 		if strings.HasPrefix(f.kind, "leaves") {
-			_, query, _ := strings.Cut(f.what, "?")
+			_, query, _ := strings.Cut(f.request, "?")
 			go func() {
-				<-arrival(s, query)
+				<-syncPoint(s, query)
 				cancel()
 			}()
 		}
@@ -311,7 +311,7 @@ func produce(s *sidebyside.Side, f fault) (port int, err error) {
 		resp, err := client.Do(req)
 		if err == nil {
 			if _, err := io.ReadFull(resp.Body, make([]byte, len("half"))); err == nil {
-				arrive(s, path)
+				signalResponseStarted(s, path)
 			}
 			_, _ = io.Copy(io.Discard, resp.Body) // it may be cut off
 			_ = resp.Body.Close()
@@ -325,36 +325,36 @@ func produce(s *sidebyside.Side, f fault) (port int, err error) {
 			return 0, err
 		}
 		defer func() { _ = conn.Close() }()
-		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`, "\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.what)); err != nil {
+		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`, "\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.request)); err != nil {
 			return 0, err
 		}
-		late := time.AfterFunc(patience, func() { _ = conn.Close() })
-		defer late.Stop()
+		closeTimer := time.AfterFunc(responseTimeout, func() { _ = conn.Close() })
+		defer closeTimer.Stop()
 		_, _ = conn.Read(make([]byte, 1)) // the connection may end without an answer
-		late.Reset(time.Second)           // of those whose connection is kept
+		closeTimer.Reset(time.Second)     // of those whose connection is kept
 		_, _ = io.Copy(io.Discard, conn)  // the answer, and the end
 	case "tcp":
 		i := slices.IndexFunc(tcpServices, func(t struct {
 			name, cluster string
 			extra         object
 		}) bool {
-			return t.name == f.what
+			return t.name == f.request
 		})
 		conn, err := c.Tunnel(tcpAuthority(i))
 		if err != nil {
 			return c.Port(), nil //nolint:nilerr // a tunnel that ends at once is one way to say it
 		}
-		_ = conn.SetDeadline(time.Now().Add(patience))
+		_ = conn.SetDeadline(time.Now().Add(responseTimeout))
 		text := "x"
-		if f.what == resetting {
-			text += resetting
+		if f.request == tcpResetService {
+			text += tcpResetService
 		}
 		_, _ = io.WriteString(conn, text)
 		_, err = conn.Read(make([]byte, 10))
-		if f.what == resetting {
+		if f.request == tcpResetService {
 			_, _ = io.WriteString(conn, "x") // it may go
 		}
-		if err == nil && f.what != "tcp" && f.what != "tcp-authorized" { // until the proxy ends it
+		if err == nil && f.request != "tcp" && f.request != "tcp-authorized" { // until the proxy ends it
 			_, _ = io.Copy(io.Discard, conn)
 		}
 		_ = conn.Close()
@@ -365,23 +365,23 @@ func produce(s *sidebyside.Side, f fault) (port int, err error) {
 }
 
 // Each fault really happens, through Envoy and through us, and both log the same of it; and so does each operator.
-func TestSameLinesAsEnvoy(t *testing.T) {
-	all := faults(t)
-	arrived.Clear()
-	operatorFormats = readFixtures(t)
+func TestAccessLogsMatchEnvoy(t *testing.T) {
+	all := readFaults(t)
+	syncPoints.Clear()
+	operatorFixtures = readFixtures(t)
 	logFilters = readFilters(t)
-	shapes = readShapes(t)
-	lab := sidebyside.Start(t, sidebyside.Options{Edit: faultService, Serve: pod, Method: "GET"})
-	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Ours: {}}
-	lab.Both(func(s *sidebyside.Side) {
+	formatShapes = readShapes(t)
+	lab := sidebyside.Start(t, sidebyside.Options{Edit: configureFaults, Serve: servePod, Method: "GET"})
+	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.EachParallel(func(s *sidebyside.Side) {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
-		some := make(chan struct{}, 6) // so many at once: more would make the short timeouts too short on a busy machine
+		slots := make(chan struct{}, 6) // so many at once: more would make the short timeouts too short on a busy machine
 		for _, f := range all {
-			some <- struct{}{}
+			slots <- struct{}{}
 			wg.Go(func() { // they do not touch each other, and some take a while
-				defer func() { <-some }()
-				port, err := produce(s, f)
+				defer func() { <-slots }()
+				port, err := triggerFault(s, f)
 				if err != nil {
 					t.Errorf("%s: %s: %v", s.Name, f.name, err)
 				}
@@ -392,9 +392,9 @@ func TestSameLinesAsEnvoy(t *testing.T) {
 		}
 		wg.Wait()
 	})
-	settle(lab, all, ports)
+	flushLogsAndStop(lab, all, ports)
 	lab.Each(func(s *sidebyside.Side) { ports[s]["connect"] = ports[s]["ok"] })
-	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFormats, lab, ports) })
+	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFixtures, lab, ports) })
 	t.Run("filters", func(t *testing.T) { compareFilters(t, lab, ports) })
 	t.Run("shapes", func(t *testing.T) { compareShapes(t, lab, ports) })
 	t.Run("services", func(t *testing.T) { compareServices(t, all, lab, ports) })
@@ -402,43 +402,43 @@ func TestSameLinesAsEnvoy(t *testing.T) {
 }
 
 // compareFaults holds the lines of the two sides against each other.
-func compareFaults(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareFaults(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
-	theirs, ours := byPort(t, lab.Envoy), byPort(t, lab.Ours)
+	envoyEntries, waypointEntries := logEntriesByPort(t, lab.Envoy), logEntriesByPort(t, lab.Waypoint)
 	for _, f := range all {
-		a, b := theirs[ports[lab.Envoy][f.name]], ours[ports[lab.Ours][f.name]]
+		a, b := envoyEntries[ports[lab.Envoy][f.name]], waypointEntries[ports[lab.Waypoint][f.name]]
 		if a == nil {
 			a = object{}
 		}
 		if b == nil {
 			b = object{}
 		}
-		for _, op := range append([]string{"lines"}, compared...) {
-			x, y := lab.Envoy.Neutral(show(a[op])), lab.Ours.Neutral(show(b[op]))
-			if op == "RESPONSE_FLAGS" && x != f.flags {
-				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.flags)
+		for _, op := range append([]string{"lines"}, faultOperators...) {
+			x, y := lab.Envoy.Normalize(formatValue(a[op])), lab.Waypoint.Normalize(formatValue(b[op]))
+			if op == "RESPONSE_FLAGS" && x != f.envoyFlags {
+				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.envoyFlags)
 			}
 			if x == y || known.Has(f.name, op, x, y) {
 				continue
 			}
-			if *list {
+			if *printDifferences {
 				fmt.Printf("%s | %s | %s | %s\n", f.name, op, x, y)
 			} else {
 				t.Errorf("%s: %s: Envoy logs %s, we %s", f.name, op, x, y)
 			}
 		}
 	}
-	known.AllSeen(t)
+	known.CheckAllSeen(t)
 }
 
-func logLines(t *testing.T, file string) []string {
+func readLogLines(t *testing.T, file string) []string {
 	t.Helper()
 	content, err := os.ReadFile(file) //nolint:gosec // of this test
 	testutil.NoError(t, err)
 	return strings.Split(strings.TrimSpace(string(content)), "\n")
 }
 
-func show(v any) string {
+func formatValue(v any) string {
 	if v == nil {
 		return "-"
 	}
@@ -446,10 +446,10 @@ func show(v any) string {
 }
 
 // byPort reads the lines of a side; "lines" is how many a client has.
-func byPort(t *testing.T, s *sidebyside.Side) map[int]object {
+func logEntriesByPort(t *testing.T, s *sidebyside.Side) map[int]object {
 	t.Helper()
 	out := map[int]object{}
-	for _, line := range logLines(t, logFile(s)) {
+	for _, line := range readLogLines(t, logFile(s)) {
 		var o object
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
 			t.Fatalf("not JSON: %v: %s", err, line)

@@ -46,14 +46,14 @@ func readFilters(t *testing.T) (all []logFilter) {
 	return all
 }
 
-func filterFile(s *sidebyside.Side, i int) string {
+func filterLogPath(s *sidebyside.Side, i int) string {
 	return filepath.Join(s.Dir, "filter"+strconv.Itoa(i))
 }
 
 // filterLoggers log the clients' ports, one logger for each filter.
 func filterLoggers(s *sidebyside.Side) (all []any) {
 	for i, f := range logFilters {
-		l := fileLogger(filterFile(s, i), object{"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"}})
+		l := fileLogger(filterLogPath(s, i), object{"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"}})
 		l["filter"] = f.filter
 		all = append(all, l)
 	}
@@ -61,7 +61,7 @@ func filterLoggers(s *sidebyside.Side) (all []any) {
 }
 
 // malformed are the requests of which Envoy's codec takes back what it has read; see testdata/differences.txt.
-var malformed = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
+var malformedRequests = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
 
 // compareFilters looks which requests passed each filter.
 func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
@@ -69,7 +69,7 @@ func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Sid
 		passed := map[*sidebyside.Side]map[string]bool{}
 		lab.Each(func(s *sidebyside.Side) {
 			lines := map[string]bool{}
-			for _, line := range logLines(t, filterFile(s, i)) {
+			for _, line := range readLogLines(t, filterLogPath(s, i)) {
 				lines[line] = true
 			}
 			passed[s] = map[string]bool{}
@@ -81,11 +81,11 @@ func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Sid
 		})
 		var all, differ []string
 		for name := range ports[lab.Envoy] {
-			theirs, ours := passed[lab.Envoy][name], passed[lab.Ours][name]
-			if theirs != ours && !malformed.MatchString(name) {
-				differ = append(differ, fmt.Sprintf("%s: Envoy logs it: %v, we: %v", name, theirs, ours))
+			envoyLogged, waypointLogged := passed[lab.Envoy][name], passed[lab.Waypoint][name]
+			if envoyLogged != waypointLogged && !malformedRequests.MatchString(name) {
+				differ = append(differ, fmt.Sprintf("%s: Envoy logs it: %v, we: %v", name, envoyLogged, waypointLogged))
 			}
-			if theirs {
+			if envoyLogged {
 				all = append(all, name)
 			}
 		}

@@ -24,35 +24,35 @@ import (
 var record = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
 
 // shown are the requests of testdata/faults.txt whose values the fixtures have. "connect" is the CONNECT of the first.
-var shown = []string{
+var fixtureRequests = []string{
 	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response", "rewritten", "tls",
 	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
 }
 
 // overHTTP2 are those of them that go over HTTP/2 on either side.
-var overHTTP2 = map[string]bool{"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true}
+var http2Requests = map[string]bool{"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true}
 
 // The ports of the applications that no tunnel leads to: the same on both sides, so that values are.
 const http2Port, tlsPort = 8081, 8443
 
 // forms are the four ways in which a format is written.
-var forms = []struct {
+var logForms = []struct {
 	name       string
 	json, omit bool
 }{{"json", true, false}, {"text", false, false}, {"json without empty values", true, true}, {"text without empty values", false, true}}
 
 // separator parts the values of a line of text.
-const separator = " ¦ "
+const valueSeparator = " ¦ "
 
 // operatorFormats are set by the test before the proxies start.
-var operatorFormats []*fixture
+var operatorFixtures []*operatorFixture
 
 // operatorLoggers log every operator, in each form to a file of its own.
 func operatorLoggers(s *sidebyside.Side) (all []any) {
-	for _, form := range forms {
+	for _, form := range logForms {
 		var names []string
 		object := object{}
-		for _, f := range operatorFormats {
+		for _, f := range operatorFixtures {
 			names = append(names, f.format)
 			object[f.format] = f.format
 		}
@@ -62,7 +62,7 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 			object["port"] = "%DOWNSTREAM_REMOTE_PORT%"
 			format["json_format"] = object
 		} else {
-			format["text_format_source"] = map[string]any{"inline_string": strings.Join(append([]string{"%DOWNSTREAM_REMOTE_PORT%"}, names...), separator) + "\n"}
+			format["text_format_source"] = map[string]any{"inline_string": strings.Join(append([]string{"%DOWNSTREAM_REMOTE_PORT%"}, names...), valueSeparator) + "\n"}
 		}
 		all = append(all, fileLogger(filepath.Join(s.Dir, form.name), format))
 	}
@@ -70,7 +70,7 @@ func operatorLoggers(s *sidebyside.Side) (all []any) {
 }
 
 // someMetadata has a value of each kind.
-func someMetadata(where string) object {
+func sampleMetadata(where string) object {
 	return object{"filter_metadata": object{"test": object{
 		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil, "list": []any{"a", 1, object{"in": "list"}},
 		"deep": object{"er": object{"est": "below " + where}},
@@ -78,7 +78,7 @@ func someMetadata(where string) object {
 }
 
 // upstreamTLS is the transport socket of HBONE connections, for one that is none.
-func upstreamTLS(r *testmesh.Resources) object {
+func upstreamTLSSocket(r *testmesh.Resources) object {
 	for _, c := range r.Clusters {
 		if c["name"] == "connect_originate" {
 			b, err := json.Marshal(c["transport_socket"])
@@ -99,7 +99,7 @@ func upstreamTLS(r *testmesh.Resources) object {
 }
 
 // serveTLS is an application behind TLS of its own.
-func serveTLS(s *sidebyside.Side) string {
+func startTLSServer(s *sidebyside.Side) string {
 	l := s.ListenOn(tlsPort)
 	server := &http.Server{TLSConfig: s.PodTLS(), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // of this test
 		_, _ = io.WriteString(w, "ok")
@@ -109,19 +109,19 @@ func serveTLS(s *sidebyside.Side) string {
 }
 
 // compareOperators holds the logged values against the fixtures, or writes these.
-func compareOperators(t *testing.T, all []*fixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
-	theirs, ours := operatorLines(t, lab.Envoy, all), operatorLines(t, lab.Ours, all)
+func compareOperators(t *testing.T, all []*operatorFixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	envoyLogs, waypointLogs := readOperatorLogs(t, lab.Envoy, all), readOperatorLogs(t, lab.Waypoint, all)
 	for _, f := range all {
 		if *record {
-			f.theirs, f.ours = map[string]string{}, map[string]string{}
+			f.envoyValues, f.waypointValues = map[string]string{}, map[string]string{}
 		}
-		for _, name := range shown {
-			a := f.neutral(lab.Envoy, theirs, 0, name, ports[lab.Envoy][name])
-			b := f.neutral(lab.Ours, ours, 0, name, ports[lab.Ours][name])
+		for _, name := range fixtureRequests {
+			a := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name])
+			b := f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
 			if *record {
-				f.theirs[name] = a
+				f.envoyValues[name] = a
 				if b != a {
-					f.ours[name] = b
+					f.waypointValues[name] = b
 				}
 				continue
 			}
@@ -133,46 +133,46 @@ func compareOperators(t *testing.T, all []*fixture, lab *sidebyside.Lab, ports m
 				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
 			}
 		}
-		if len(f.ours) > 0 && len(f.why) == 0 {
+		if len(f.waypointValues) > 0 && len(f.reason) == 0 {
 			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFile)
 		}
 		// The other forms are equal wherever JSON is.
-		for i := 1; i < len(forms); i++ {
+		for i := 1; i < len(logForms); i++ {
 			for name := range ports[lab.Envoy] {
-				if theirs[0][name] != nil {
+				if envoyLogs[0][name] != nil {
 					continue
 				}
-				a, b := f.neutral(lab.Envoy, theirs, 0, name, ports[lab.Envoy][name]), f.neutral(lab.Ours, ours, 0, name, ports[lab.Ours][name])
+				a, b := f.normalizedValue(lab.Envoy, envoyLogs, 0, name, ports[lab.Envoy][name]), f.normalizedValue(lab.Waypoint, waypointLogs, 0, name, ports[lab.Waypoint][name])
 				if a != b {
 					continue
 				}
 				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") && strings.HasPrefix(f.format, "%UPSTREAM_") {
 					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/reference/envoy-differences.md
 				}
-				a, b = f.neutral(lab.Envoy, theirs, i, name, ports[lab.Envoy][name]), f.neutral(lab.Ours, ours, i, name, ports[lab.Ours][name])
-				if a != b && (forms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
-					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, forms[i].name, a, b)
+				a, b = f.normalizedValue(lab.Envoy, envoyLogs, i, name, ports[lab.Envoy][name]), f.normalizedValue(lab.Waypoint, waypointLogs, i, name, ports[lab.Waypoint][name])
+				if a != b && (logForms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
+					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, logForms[i].name, a, b)
 					break // the others are likely to differ in the same way
 				}
 			}
 		}
 	}
 	if *record {
-		writeFixtures(t, all, shown)
+		writeFixtures(t, all, fixtureRequests)
 	}
 }
 
 // values are those of one request's line, by format, as JSON.
-type values map[string]string
+type operatorValues map[string]string
 
 // operatorLines reads the logs of a side: by form, then by the client's port ("connect" and the port for a CONNECT).
-func operatorLines(t *testing.T, s *sidebyside.Side, all []*fixture) []map[string]values {
+func readOperatorLogs(t *testing.T, s *sidebyside.Side, all []*operatorFixture) []map[string]operatorValues {
 	t.Helper()
-	out := make([]map[string]values, len(forms))
-	for i, form := range forms {
-		out[i] = map[string]values{}
-		for _, line := range logLines(t, filepath.Join(s.Dir, form.name)) {
-			v := values{}
+	out := make([]map[string]operatorValues, len(logForms))
+	for i, form := range logForms {
+		out[i] = map[string]operatorValues{}
+		for _, line := range readLogLines(t, filepath.Join(s.Dir, form.name)) {
+			v := operatorValues{}
 			if form.json {
 				var o map[string]json.RawMessage
 				if err := json.Unmarshal([]byte(line), &o); err != nil {
@@ -182,7 +182,7 @@ func operatorLines(t *testing.T, s *sidebyside.Side, all []*fixture) []map[strin
 					v[key] = string(value)
 				}
 			} else {
-				parts := strings.Split(line, separator)
+				parts := strings.Split(line, valueSeparator)
 				if len(parts) != len(all)+1 {
 					t.Fatalf("%s: a line has %d values for %d operators: %s", s.Name, len(parts), len(all)+1, line)
 				}
@@ -202,7 +202,7 @@ func operatorLines(t *testing.T, s *sidebyside.Side, all []*fixture) []map[strin
 }
 
 // neutral is an operator's value of a request without what differs from run to run.
-func (f *fixture) neutral(s *sidebyside.Side, lines []map[string]values, form int, request string, port int) string {
+func (f *operatorFixture) normalizedValue(s *sidebyside.Side, lines []map[string]operatorValues, form int, request string, port int) string {
 	key := strconv.Itoa(port)
 	if request == "connect" {
 		key = "connect " + key
@@ -215,30 +215,30 @@ func (f *fixture) neutral(s *sidebyside.Side, lines []map[string]values, form in
 	if !ok {
 		return "left out"
 	}
-	if f.class == "packed" && overHTTP2[request] || (f.class == "size" || f.class == "tunnel") && request == "connect" {
-		return classes["number"](v)
+	if f.class == "packed" && http2Requests[request] || (f.class == "size" || f.class == "tunnel") && request == "connect" {
+		return normalizers["number"](v)
 	}
 	if f.class == "size" || f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
 		// One answer takes 0 ms, another 12.
-		took := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
-		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && took != "null" && took != "" {
-			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(took)+1))
+		serviceTime := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
+		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && serviceTime != "null" && serviceTime != "" {
+			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(serviceTime)+1))
 		}
 	}
-	return classes[f.class](s.Neutral(v))
+	return normalizers[f.class](s.Normalize(v))
 }
 
 // settle ends both proxies when they have written. Envoy writes its files when it ends; ours is killed, and writes each of them once a second. So the test waits until
 // the log services have heard of all faults, and then for longer than that second.
-func settle(lab *sidebyside.Lab, all []fault, ports map[*sidebyside.Side]map[string]int) {
-	end := time.Now().Add(patience) // what is missing then, the comparisons name
+func flushLogsAndStop(lab *sidebyside.Lab, all []faultCase, ports map[*sidebyside.Side]map[string]int) {
+	end := time.Now().Add(responseTimeout) // what is missing then, the comparisons name
 	lab.Each(func(s *sidebyside.Side) {
-		for !reported(s, all, ports[s]) && time.Now().Before(end) {
+		for !allFaultsLogged(s, all, ports[s]) && time.Now().Before(end) {
 			time.Sleep(20 * time.Millisecond)
 		}
 	})
 	// Each look asks the admin port, so that no time counts in which the proxy does not run.
-	admin := lab.Ours.Proxy.(interface {
+	admin := lab.Waypoint.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
 	})
 	for range 15 {

@@ -14,35 +14,35 @@ import (
 
 // arrived lets pod and client wait for each other, on each side. The channel of a query is closed when the pod hangs in that request. The channel of a path is
 // closed when the client has the beginning of its answer.
-var arrived sync.Map
+var syncPoints sync.Map
 
-func arrival(s *sidebyside.Side, query string) chan struct{} {
-	c, _ := arrived.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+func syncPoint(s *sidebyside.Side, query string) chan struct{} {
+	c, _ := syncPoints.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
 
 // arrive tells the pod that the client has the beginning of its answer. Several may ask for the same path.
-func arrive(s *sidebyside.Side, path string) {
-	if _, again := arrived.LoadOrStore(s.Name+" has "+path, nil); !again {
-		close(arrival(s, path))
+func signalResponseStarted(s *sidebyside.Side, path string) {
+	if _, loaded := syncPoints.LoadOrStore(s.Name+" has "+path, nil); !loaded {
+		close(syncPoint(s, path))
 	}
 }
 
 // awaitClient returns when the client that has asked for a path has the beginning of its answer: the proxy has passed that on.
-func awaitClient(s *sidebyside.Side, path string) {
+func awaitResponseStarted(s *sidebyside.Side, path string) {
 	select {
-	case <-arrival(s, path):
-	case <-time.After(patience): // the logs differ then
+	case <-syncPoint(s, path):
+	case <-time.After(responseTimeout): // the logs differ then
 	}
 }
 
 // patience is how long a client waits for an answer.
-const patience = 15 * time.Second
+const responseTimeout = 15 * time.Second
 
 // pod is the application: the last part of a path is what it does.
-func pod(s *sidebyside.Side, c *sidebyside.Conn) {
+func servePod(s *sidebyside.Side, c *sidebyside.Conn) {
 	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
-		if c.Buffered() == len(resetting)+1 {
+		if c.Buffered() == len(tcpResetService)+1 {
 			_, _ = io.WriteString(c, "x") // it may go
 			_, _ = c.Discard(c.Buffered())
 			_, _ = c.Peek(1) // so that it has been passed on
@@ -53,14 +53,14 @@ func pod(s *sidebyside.Side, c *sidebyside.Conn) {
 		return
 	}
 	c.ServeHTTP1(func(r *http.Request) bool {
-		say := func(text string) bool {
+		write := func(text string) bool {
 			_, err := io.WriteString(c, text)
 			return err == nil
 		}
-		switch word := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; word {
+		switch behavior := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; behavior {
 		case "hang": // until the proxy gives up
 			if r.URL.RawQuery != "" {
-				close(arrival(s, r.URL.RawQuery))
+				close(syncPoint(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
@@ -70,48 +70,48 @@ func pod(s *sidebyside.Side, c *sidebyside.Conn) {
 			c.Reset()
 			return false
 		case "cut":
-			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			return false
 		case "cut-reset":
-			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
-			awaitClient(s, r.URL.Path)
+			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			awaitResponseStarted(s, r.URL.Path)
 			c.Reset()
 			return false
 		case "garbage":
-			return say("HELLO\r\n\r\n")
+			return write("HELLO\r\n\r\n")
 		case "hang-in-body":
-			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			write("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
-				awaitClient(s, r.URL.RequestURI())
-				close(arrival(s, r.URL.RawQuery))
+				awaitResponseStarted(s, r.URL.RequestURI())
+				close(syncPoint(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
 			return false
 		case "page": // of an application that does not speak gRPC
-			say("HTTP/1.1 503 No\r\ncontent-type: text/html\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
+			write("HTTP/1.1 503 No\r\ncontent-type: text/html\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
 			return false
 		case "early":
-			say("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
+			write("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
 			return false
 		case "websocket", "websocket-stays":
-			say("HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
-			if word == "websocket-stays" {
+			write("HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
+			if behavior == "websocket-stays" {
 				_, _ = io.Copy(io.Discard, c.Reader) // until the client has gone
 			}
 			return false
 		case "retried", "503":
-			say("HTTP/1.1 503 No\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
+			write("HTTP/1.1 503 No\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
 			return false
 		}
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {
-			say("HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
+			write("HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
 		}
 		return false // a kept connection that ends would be tried again (docs/reference/envoy-differences.md), and which request meets it is chance
 	})
 }
 
 // serveHTTP2 is an application that speaks HTTP/2 without TLS, outside of HBONE.
-func serveHTTP2(s *sidebyside.Side) string {
+func startHTTP2Server(s *sidebyside.Side) string {
 	l := s.ListenOn(http2Port)
 	protocols := new(http.Protocols)
 	protocols.SetUnencryptedHTTP2(true)
@@ -129,7 +129,7 @@ func serveHTTP2(s *sidebyside.Side) string {
 		case "cut":
 			_, _ = io.WriteString(w, "half")
 			_ = http.NewResponseController(w).Flush()
-			awaitClient(s, r.URL.Path)
+			awaitResponseStarted(s, r.URL.Path)
 			panic(http.ErrAbortHandler)
 		case "grpc":
 			w.Header().Set("Content-Type", "application/grpc")

@@ -68,16 +68,16 @@ func serviceLoggers() []any {
 type logService struct {
 	alsv3.UnimplementedAccessLogServiceServer
 	logspb.UnimplementedLogsServiceServer
-	mu  sync.Mutex
-	got map[string]map[string]string // by kind of logger and client's port: fields by path
+	mu      sync.Mutex
+	entries map[string]map[string]string // by kind of logger and client's port: fields by path
 }
 
 // logServices has one for each side.
 var logServices sync.Map
 
-func serveLogs(s *sidebyside.Side) string {
+func startLogService(s *sidebyside.Side) string {
 	l := s.Listen()
-	service := &logService{got: map[string]map[string]string{}}
+	service := &logService{entries: map[string]map[string]string{}}
 	logServices.Store(s.Name, service)
 	server := grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(server, service)
@@ -100,10 +100,10 @@ func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccess
 			name = m.GetIdentifier().GetLogName()
 		}
 		for _, e := range m.GetHttpLogs().GetLogEntry() {
-			s.keep(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+			s.store(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
 		}
 		for _, e := range m.GetTcpLogs().GetLogEntry() {
-			s.keep(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+			s.store(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
 		}
 	}
 }
@@ -112,14 +112,14 @@ func (s *logService) Export(_ context.Context, q *logspb.ExportLogsServiceReques
 	for _, r := range q.GetResourceLogs() {
 		for _, scope := range r.GetScopeLogs() {
 			for _, record := range scope.GetLogRecords() {
-				s.keep("otel", record.GetAttributes()[0].GetValue().GetStringValue(), record)
+				s.store("otel", record.GetAttributes()[0].GetValue().GetStringValue(), record)
 			}
 		}
 	}
 	return &logspb.ExportLogsServiceResponse{}, nil
 }
 
-func (s *logService) keep(name string, port any, m proto.Message) {
+func (s *logService) store(name string, port any, m proto.Message) {
 	fields := map[string]string{}
 	b, err := protojson.Marshal(m)
 	var v any
@@ -129,18 +129,18 @@ func (s *logService) keep(name string, port any, m proto.Message) {
 	flatten(fields, "", v)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.got[fmt.Sprint(name, " ", port)] = fields
+	s.entries[fmt.Sprint(name, " ", port)] = fields
 }
 
 // reported tells whether each logger of a side has sent its service an entry of each fault.
-func reported(s *sidebyside.Side, all []fault, ports map[string]int) bool {
+func allFaultsLogged(s *sidebyside.Side, all []faultCase, ports map[string]int) bool {
 	v, _ := logServices.Load(s.Name)
 	service := v.(*logService)
 	service.mu.Lock()
 	defer service.mu.Unlock()
 	for _, f := range all {
 		for _, logger := range []string{"http", "tcp", "otel"} {
-			if !malformed.MatchString(f.name) && service.got[fmt.Sprint(logger, " ", ports[f.name])] == nil {
+			if !malformedRequests.MatchString(f.name) && service.entries[fmt.Sprint(logger, " ", ports[f.name])] == nil {
 				return false
 			}
 		}
@@ -169,10 +169,10 @@ func flatten(into map[string]string, at string, v any) {
 }
 
 // varying are fields of which it counts that they are there: times, sizes that compression or times have a part in, ids, ports.
-var varying = regexp.MustCompile(`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
+var varyingFields = regexp.MustCompile(`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
 
 // compareServices holds what the services got against each other.
-func compareServices(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+func compareServices(t *testing.T, all []faultCase, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
 	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
 	fields := func(s *sidebyside.Side, logger, name string) map[string]string {
 		v, _ := logServices.Load(s.Name)
@@ -180,36 +180,36 @@ func compareServices(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*
 		service.mu.Lock()
 		defer service.mu.Unlock()
 		out := map[string]string{}
-		for path, value := range service.got[fmt.Sprint(logger, " ", ports[s][name])] {
-			if varying.MatchString(path) {
+		for path, value := range service.entries[fmt.Sprint(logger, " ", ports[s][name])] {
+			if varyingFields.MatchString(path) {
 				value = "…"
 			}
-			out[path] = s.Neutral(value)
+			out[path] = s.Normalize(value)
 		}
 		return out
 	}
 	for _, f := range all {
-		if malformed.MatchString(f.name) {
+		if malformedRequests.MatchString(f.name) {
 			continue
 		}
 		for _, logger := range []string{"http", "tcp", "otel"} {
-			theirs, ours := fields(lab.Envoy, logger, f.name), fields(lab.Ours, logger, f.name)
-			if len(theirs) == 0 {
+			envoyFields, waypointFields := fields(lab.Envoy, logger, f.name), fields(lab.Waypoint, logger, f.name)
+			if len(envoyFields) == 0 {
 				t.Errorf("%s: Envoy has sent nothing to %s", f.name, logger)
 			}
 			paths := map[string]bool{}
-			for path := range theirs {
+			for path := range envoyFields {
 				paths[path] = true
 			}
-			for path := range ours {
+			for path := range waypointFields {
 				paths[path] = true
 			}
 			for _, path := range slices.Sorted(maps.Keys(paths)) {
-				a, b := orNone(theirs, path), orNone(ours, path)
+				a, b := valueOrDash(envoyFields, path), valueOrDash(waypointFields, path)
 				if a == b || known.Has(f.name, logger+"."+path, a, b) {
 					continue
 				}
-				if *list {
+				if *printDifferences {
 					fmt.Printf("%s | %s.%s | %s | %s\n", f.name, logger, path, a, b)
 				} else {
 					t.Errorf("%s: %s.%s: Envoy sends %s, we %s", f.name, logger, path, a, b)
@@ -217,10 +217,10 @@ func compareServices(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*
 			}
 		}
 	}
-	known.AllSeen(t)
+	known.CheckAllSeen(t)
 }
 
-func orNone(fields map[string]string, path string) string {
+func valueOrDash(fields map[string]string, path string) string {
 	if v, ok := fields[path]; ok {
 		return v
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // shapes are the formats of testdata/shapes.txt. The test sets them before the proxies start.
-var shapes []string
+var formatShapes []string
 
 func readShapes(t *testing.T) (all []string) {
 	t.Helper()
@@ -30,13 +30,13 @@ func readShapes(t *testing.T) (all []string) {
 	return all
 }
 
-func shapeFile(s *sidebyside.Side, i int, omit bool) string {
+func shapeLogPath(s *sidebyside.Side, i int, omit bool) string {
 	return filepath.Join(s.Dir, "shape"+strconv.Itoa(i)+strconv.FormatBool(omit))
 }
 
 // shapeLoggers log each shape twice, with empty values and without. Each line begins with the client's port.
 func shapeLoggers(s *sidebyside.Side) (all []any) {
-	for i, shape := range shapes {
+	for i, shape := range formatShapes {
 		for _, omit := range []bool{false, true} {
 			format := object{"omit_empty_values": omit}
 			var value any
@@ -45,37 +45,37 @@ func shapeLoggers(s *sidebyside.Side) (all []any) {
 			} else {
 				format["text_format_source"] = object{"inline_string": "%DOWNSTREAM_REMOTE_PORT% " + shape + "\n"}
 			}
-			all = append(all, fileLogger(shapeFile(s, i, omit), format))
+			all = append(all, fileLogger(shapeLogPath(s, i, omit), format))
 		}
 	}
 	return all
 }
 
 // beginning has the port that a line begins with, of text or of JSON.
-var beginning = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
+var leadingPortPattern = regexp.MustCompile(`^(?:\{"a port":)?([0-9]+)`)
 
 func compareShapes(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
-	for i, shape := range shapes {
+	for i, shape := range formatShapes {
 		for _, omit := range []bool{false, true} {
 			lines := map[*sidebyside.Side]map[string]string{}
 			lab.Each(func(s *sidebyside.Side) {
 				lines[s] = map[string]string{}
-				for _, line := range logLines(t, shapeFile(s, i, omit)) {
-					if m := beginning.FindStringSubmatch(line); m != nil {
+				for _, line := range readLogLines(t, shapeLogPath(s, i, omit)) {
+					if m := leadingPortPattern.FindStringSubmatch(line); m != nil {
 						lines[s][m[1]] = strings.TrimPrefix(line, m[0])
 					}
 				}
 			})
-			for _, name := range shown {
+			for _, name := range fixtureRequests {
 				if name == "connect" {
 					continue // another listener logs it
 				}
-				theirs, ours := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])], lines[lab.Ours][strconv.Itoa(ports[lab.Ours][name])]
-				if theirs == "" {
+				envoyLine, waypointLine := lines[lab.Envoy][strconv.Itoa(ports[lab.Envoy][name])], lines[lab.Waypoint][strconv.Itoa(ports[lab.Waypoint][name])]
+				if envoyLine == "" {
 					t.Errorf("%s of %s: Envoy logs nothing", shape, name)
 				}
-				if theirs != ours {
-					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit, theirs, ours)
+				if envoyLine != waypointLine {
+					t.Errorf("%s of %s, omit_empty_values %v:\n\tEnvoy %s\n\twe    %s", shape, name, omit, envoyLine, waypointLine)
 					break // the others are likely to differ in the same way
 				}
 			}

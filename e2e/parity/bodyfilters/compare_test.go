@@ -40,7 +40,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type object = map[string]any
 
 // group is a chain of filters, and what is sent through it.
-type group struct {
+type filterGroup struct {
 	Name    string   `json:"name"`
 	Filters []object `json:"filters"` // typed_config, each named filter-0 and so on
 	// Routes are the filters' configurations below a path: by path, then by the filter's name.
@@ -52,28 +52,28 @@ type group struct {
 	Requests []string `json:"requests"`
 }
 
-func (g *group) configure(r *testmesh.Resources) {
-	hcm := sidebyside.Manager(r)
-	policy := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
-	filters := slices.DeleteFunc(hcm["http_filters"].([]any), policy) // any method passes
+func (g *filterGroup) configure(r *testmesh.Resources) {
+	hcm := sidebyside.ConnectionManager(r)
+	isRBAC := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), isRBAC) // any method passes
 	for i, c := range g.Filters {
 		filters = slices.Insert(filters, len(filters)-1, any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
 	}
 	hcm["http_filters"] = filters
 	host := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
-	whole := host["routes"].([]any)[0].(object)
-	no := object{"status": 503, "body": object{"inline_string": strings.Repeat("no ", 30)}}
-	routes := []any{object{"match": object{"prefix": "/direct"}, "direct_response": no}}
+	baseRoute := host["routes"].([]any)[0].(object)
+	directResponse := object{"status": 503, "body": object{"inline_string": strings.Repeat("no ", 30)}}
+	routes := []any{object{"match": object{"prefix": "/direct"}, "direct_response": directResponse}}
 	for _, path := range slices.Sorted(maps.Keys(g.Routes)) {
-		r := maps.Clone(whole)
+		r := maps.Clone(baseRoute)
 		r["name"], r["match"], r["typed_per_filter_config"] = path, object{"prefix": path}, g.Routes[path]
 		routes = append(routes, r)
 	}
-	host["routes"] = append(routes, whole)
+	host["routes"] = append(routes, baseRoute)
 }
 
 // ServeHTTP is the backend.
-func (g *group) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *filterGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	body := bytes.Repeat([]byte("hello world "), 10_000)
 	if n, err := strconv.Atoi(q.Get("size")); err == nil {
@@ -84,9 +84,9 @@ func (g *group) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if q.Has("echo") {
 		got, err := io.ReadAll(r.Body)
 		if r.Header.Get("Content-Encoding") == "gzip" && err == nil {
-			got = unzip(got)
+			got = gunzip(got)
 		}
-		body = fmt.Appendf(nil, "%s %q %v", show(r.Header), got, err)
+		body = fmt.Appendf(nil, "%s %q %v", formatHeaders(r.Header), got, err)
 	}
 	if q.Has("frame") { // of gRPC
 		body = append([]byte{0, 0, 0, byte(len(body) >> 8), byte(len(body))}, body...)
@@ -108,7 +108,7 @@ func (g *group) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = w.Write(body) // who has gone needs none
 }
 
-func unzip(b []byte) []byte {
+func gunzip(b []byte) []byte {
 	r, err := gzip.NewReader(bytes.NewReader(b))
 	if err == nil {
 		b, err = io.ReadAll(r)
@@ -120,13 +120,13 @@ func unzip(b []byte) []byte {
 }
 
 // dull are headers that the proxies add whatever the filters do; e2e/routing, e2e/accesslog and e2e/tracing look at them.
-var dull = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent",
+var ignoredHeaders = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent",
 	"X-Envoy-Expected-Rq-Timeout-Ms", "Server"}
 
-func show(h http.Header) string {
+func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		if !slices.Contains(dull, k) {
+		if !slices.Contains(ignoredHeaders, k) {
 			lines = append(lines, k+"="+strings.Join(h[k], "|"))
 		}
 	}
@@ -134,40 +134,40 @@ func show(h http.Header) string {
 }
 
 // serve speaks HTTP/1.1 or HTTP/2, as the configuration has it.
-func (g *group) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
+func (g *filterGroup) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
 	if g.HTTP2 {
 		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: g})
 		return
 	}
-	l := &single{conn: c.Socket(), ended: make(chan struct{})}
-	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.state}).Serve(l) // ends with the connection
+	l := &singleConnListener{conn: c.Socket(), connClosed: make(chan struct{})}
+	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.onConnState}).Serve(l) // ends with the connection
 }
 
 // single is a listener that has one connection.
-type single struct {
-	conn  net.Conn
-	ended chan struct{}
+type singleConnListener struct {
+	conn       net.Conn
+	connClosed chan struct{}
 }
 
-func (l *single) Accept() (net.Conn, error) {
+func (l *singleConnListener) Accept() (net.Conn, error) {
 	if c := l.conn; c != nil {
 		l.conn = nil
 		return c, nil
 	}
-	<-l.ended
+	<-l.connClosed
 	return nil, net.ErrClosed
 }
 
-func (l *single) state(_ net.Conn, s http.ConnState) {
+func (l *singleConnListener) onConnState(_ net.Conn, s http.ConnState) {
 	if s == http.StateClosed {
-		close(l.ended)
+		close(l.connClosed)
 	}
 }
-func (l *single) Close() error   { return nil }
-func (l *single) Addr() net.Addr { return &net.TCPAddr{} }
+func (l *singleConnListener) Close() error   { return nil }
+func (l *singleConnListener) Addr() net.Addr { return &net.TCPAddr{} }
 
 // outcome is what came of one request, by what it is.
-func outcome(client *http.Client, request string) (map[string]string, error) {
+func sendRequest(client *http.Client, request string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
 	for _, w := range strings.Fields(request) {
@@ -199,18 +199,18 @@ func outcome(client *http.Client, request string) (map[string]string, error) {
 	text, err := io.ReadAll(resp.Body)
 	switch resp.Header.Get("Content-Encoding") {
 	case "gzip":
-		text = unzip(text)
+		text = gunzip(text)
 	case "br", "zstd": // the filter's own tests read these
 		text = []byte("compressed")
 	}
 	return map[string]string{
-		"status": strconv.Itoa(resp.StatusCode), "headers": show(resp.Header), "trailers": show(resp.Trailer), "body": string(text),
+		"status": strconv.Itoa(resp.StatusCode), "headers": formatHeaders(resp.Header), "trailers": formatHeaders(resp.Trailer), "body": string(text),
 	}, err
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var groups []group
-	sidebyside.Read(t, "testdata/groups.yaml", &groups)
+	var groups []filterGroup
+	sidebyside.ReadYAML(t, "testdata/groups.yaml", &groups)
 	for _, g := range groups {
 		t.Run(g.Name, func(t *testing.T) {
 			port := testmesh.HTTP
@@ -225,7 +225,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			lab.Each(func(s *sidebyside.Side) {
 				for v, client := range []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)} {
 					for _, request := range g.Requests {
-						o, err := outcome(client, request)
+						o, err := sendRequest(client, request)
 						if err != nil {
 							o = map[string]string{"error": "some"}
 							t.Logf("%s: %s: %v", s.Name, request, err)

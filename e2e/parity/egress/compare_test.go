@@ -27,7 +27,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type object = map[string]any
 
 // originCase is one of testdata/cases.yaml.
-type originCase struct {
+type originationCase struct {
 	Name                     string
 	HTTP2                    bool `json:"http2"`
 	Options, TLS, Validation object
@@ -37,17 +37,17 @@ type originCase struct {
 	Requests                 []string
 }
 
-type file struct {
-	Cases []originCase `json:"cases"`
+type caseFile struct {
+	Cases []originationCase `json:"cases"`
 }
 
-const httpOptions = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+const httpOptionsType = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 
 // cluster leads to the server at address, whose certificate ca verifies.
-func (c *originCase) cluster(address, ca string) object {
-	o := sidebyside.Cluster(c.Name, address, c.HTTP2)
+func (c *originationCase) clusterConfig(address, ca string) object {
+	o := sidebyside.StaticCluster(c.Name, address, c.HTTP2)
 	if c.Options != nil {
-		o["typed_extension_protocol_options"].(object)[httpOptions].(object)["upstream_http_protocol_options"] = c.Options
+		o["typed_extension_protocol_options"].(object)[httpOptionsType].(object)["upstream_http_protocol_options"] = c.Options
 	}
 	endpoint := o["load_assignment"].(object)["endpoints"].([]any)[0].(object)["lb_endpoints"].([]any)[0].(object)["endpoint"].(object)
 	if c.Hostname != "" {
@@ -69,7 +69,7 @@ func (c *originCase) cluster(address, ca string) object {
 }
 
 // serve starts a server that answers with the name that TLS was asked for, and with the host of the request.
-func serve(t *testing.T, s *sidebyside.Side) (address, ca string) {
+func startTLSServer(t *testing.T, s *sidebyside.Side) (address, ca string) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
 	}))
@@ -84,18 +84,18 @@ func serve(t *testing.T, s *sidebyside.Side) (address, ca string) {
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var f file
-	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	var f caseFile
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
-			address, ca := serve(t, s)
-			hcm := sidebyside.Manager(r)
+			address, ca := startTLSServer(t, s)
+			hcm := sidebyside.ConnectionManager(r)
 			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" })
 			var routes []any
 			for i := range f.Cases {
 				c := &f.Cases[i]
-				r.Clusters = append(r.Clusters, c.cluster(address, ca))
+				r.Clusters = append(r.Clusters, c.clusterConfig(address, ca))
 				action := object{"cluster": c.Name}
 				if c.Rewrite != "" {
 					action["host_rewrite_literal"] = c.Rewrite
@@ -110,7 +110,7 @@ func TestSameAsEnvoy(t *testing.T) {
 		client := s.Client().HTTP(sidebyside.Authority, false)
 		for _, c := range f.Cases {
 			for _, request := range c.Requests {
-				o, err := ask(client, c.Name, request)
+				o, err := sendRequest(client, c.Name, request)
 				if err != nil {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
@@ -122,7 +122,7 @@ func TestSameAsEnvoy(t *testing.T) {
 }
 
 // ask makes a request and returns what came of it. What a proxy says of a connection that failed is its own.
-func ask(client *http.Client, path, request string) (map[string]string, error) {
+func sendRequest(client *http.Client, path, request string) (map[string]string, error) {
 	words := strings.Split(request, " ")
 	r, err := http.NewRequest(http.MethodGet, "http://service/"+path, nil) //nolint:noctx // the client has a timeout
 	if err != nil {

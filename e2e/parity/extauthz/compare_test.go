@@ -39,46 +39,46 @@ type filterCase struct {
 	Requests []string `json:"requests"`
 }
 
-type file struct {
+type caseFile struct {
 	// GRPC and HTTP are what the service says, by name.
-	GRPC  map[string]object     `json:"grpc"`
-	HTTP  map[string]httpAnswer `json:"http"`
-	Cases []filterCase          `json:"cases"`
+	GRPC  map[string]object            `json:"grpc"`
+	HTTP  map[string]httpCheckResponse `json:"http"`
+	Cases []filterCase                 `json:"cases"`
 }
 
-const extAuthz = "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"
+const extAuthzTypeURL = "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz"
 
 func filterName(i int) string { return fmt.Sprintf("authz-%d", i) }
-func hostOf(i int) string     { return fmt.Sprintf("case-%d:8080", i) }
+func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // mark is an RBAC filter as istiod puts it before ext_authz: its shadow rules mark the requests with x-mark.
-var mark = object{"name": "envoy.filters.http.rbac", "typed_config": object{
+var shadowRBACFilter = object{"name": "envoy.filters.http.rbac", "typed_config": object{
 	"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC", "shadow_rules_stat_prefix": "istio_ext_authz_",
 	"shadow_rules": object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
 		"permissions": []any{object{"header": object{"name": "x-mark", "present_match": true}}}, "principals": []any{object{"any": true}}}}}}}
 
 // configure adds the clusters of the services, a filter and a virtual host for each case.
-func configure(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("authz", overGRPC, true), sidebyside.Cluster("authz-http", overHTTP, false), sidebyside.Cluster("closed", "127.0.0.1:1", true))
-	hcm := sidebyside.Manager(r)
+func configureCases(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterCase) {
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("authz", overGRPC, true), sidebyside.StaticCluster("authz-http", overHTTP, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
-	added := []any{mark}
+	added := []any{shadowRBACFilter}
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var hosts []any
 	for i, c := range cases {
-		added = append(added, object{"name": filterName(i), "typed_config": merge(object{"@type": extAuthz, "transport_api_version": "V3"}, c.Filter)})
+		added = append(added, object{"name": filterName(i), "typed_config": merge(object{"@type": extAuthzTypeURL, "transport_api_version": "V3"}, c.Filter)})
 		perRoute, perHost := object{}, object{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": extAuthz + "PerRoute", "disabled": true}
+				perRoute[filterName(k)] = object{"@type": extAuthzTypeURL + "PerRoute", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			perRoute[filterName(i)] = merge(object{"@type": extAuthz + "PerRoute"}, c.Route)
+			perRoute[filterName(i)] = merge(object{"@type": extAuthzTypeURL + "PerRoute"}, c.Route)
 		}
 		if c.Host != nil {
-			perHost[filterName(i)] = merge(object{"@type": extAuthz + "PerRoute"}, c.Host)
+			perHost[filterName(i)] = merge(object{"@type": extAuthzTypeURL + "PerRoute"}, c.Host)
 		}
 		route := func(name string, match object) object {
 			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
@@ -86,7 +86,7 @@ func configure(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterC
 					object{"header": object{"key": "x-shadow", "value": "%FILTER_STATE(" + filterName(i) + ".shadow:PLAIN)%"}}},
 				"metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "typed_per_filter_config": perHost, "routes": []any{
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "typed_per_filter_config": perHost, "routes": []any{
 			route("special", object{"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}}}), route("plain", object{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
@@ -96,13 +96,13 @@ func configure(r *testmesh.Resources, overGRPC, overHTTP string, cases []filterC
 func merge(a, b object) object { maps.Copy(a, b); return a }
 
 // dull are headers that the proxies add whether somebody is asked or not; e2e/accesslog and e2e/tracing look at them.
-var dull = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent"}
+var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent"}
 
-func show(h http.Header) string {
+func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		none := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
-		if k == "Date" && len(h[k]) == 1 && h.Get(k) != "now" || none || slices.Contains(dull, k) {
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		if k == "Date" && len(h[k]) == 1 && h.Get(k) != "now" || zeroLength || slices.Contains(ignoredHeaders, k) {
 			continue
 		}
 		lines = append(lines, k+"="+strings.Join(h[k], "|"))
@@ -111,20 +111,20 @@ func show(h http.Header) string {
 }
 
 // pod answers with the request that it got.
-func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body, err := io.ReadAll(r.Body)
 		if err != nil {
 			return false
 		}
-		text := r.Method + " " + r.URL.RequestURI() + " " + show(r.Header) + " " + string(body)
+		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header) + " " + string(body)
 		_, err = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nx-pod: 1\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
 		return err == nil
 	})
 }
 
 // outcome is what came of one request, by what it is.
-func outcome(client *http.Client, host, request, id string) (map[string]string, error) {
+func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	method, path, body := http.MethodGet, "", ""
 	header := http.Header{}
 	for _, w := range strings.Fields(request) {
@@ -163,21 +163,21 @@ func outcome(client *http.Client, host, request, id string) (map[string]string, 
 	}
 	defer func() { _ = resp.Body.Close() }()
 	text, err := io.ReadAll(resp.Body)
-	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": strings.ReplaceAll(string(text), id, "ID"), "headers": show(resp.Header)}, err
+	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": strings.ReplaceAll(string(text), id, "ID"), "headers": formatHeaders(resp.Header)}, err
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var f file
-	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	var f caseFile
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	for _, c := range f.Cases {
-		lengthen(c.Filter)
+		extendTimeouts(c.Filter)
 	}
-	services := map[string]*service{}
+	services := map[string]*authzServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: pod,
+		Serve: serveEcho,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if services[s.Name] == nil {
-				services[s.Name] = &service{grpc: f.GRPC, http: f.HTTP, asked: map[string]string{}}
+				services[s.Name] = &authzServer{grpcResponses: f.GRPC, httpResponses: f.HTTP, received: map[string]string{}}
 			}
 			server := grpc.NewServer()
 			servicev3.RegisterAuthorizationServer(server, services[s.Name])
@@ -185,16 +185,16 @@ func TestSameAsEnvoy(t *testing.T) {
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }()                  // ends with Stop
 			go func() { _ = http.Serve(l2, services[s.Name]) }() //nolint:gosec // ends with the listener
-			configure(r, l.Addr().String(), l2.Addr().String(), f.Cases)
+			configureCases(r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
 	var outcomes [2][2][]sidebyside.Outcome // by side and version of HTTP
 	var all sync.WaitGroup                  // all at once, so that they wait together for a service that hangs
-	sides := []*sidebyside.Side{lab.Envoy, lab.Ours}
+	sides := []*sidebyside.Side{lab.Envoy, lab.Waypoint}
 	for i, s := range sides {
 		for v := range 2 {
 			client := s.Client().HTTP(sidebyside.Authority, v == 1)
-			all.Go(func() { outcomes[i][v] = askAll(t, client, v, f.Cases, services[s.Name], s == lab.Ours) })
+			all.Go(func() { outcomes[i][v] = sendAllRequests(t, client, v, f.Cases, services[s.Name], s == lab.Waypoint) })
 		}
 	}
 	all.Wait()
@@ -206,17 +206,17 @@ func TestSameAsEnvoy(t *testing.T) {
 }
 
 // askAll makes the requests of all cases in one version of HTTP.
-func askAll(t *testing.T, client *http.Client, v int, cases []filterCase, asked *service, ours bool) (got []sidebyside.Outcome) {
+func sendAllRequests(t *testing.T, client *http.Client, v int, cases []filterCase, authz *authzServer, isWaypoint bool) (got []sidebyside.Outcome) {
 	for i, c := range cases {
 		for k, request := range c.Requests {
 			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-			o, err := outcome(client, hostOf(i), request, id)
+			o, err := sendRequest(client, caseHost(i), request, id)
 			if err != nil {
-				t.Errorf("%s: %s: %v; through ours: %t", c.Name, request, err, ours)
+				t.Errorf("%s: %s: %v; through ours: %t", c.Name, request, err, isWaypoint)
 				o = map[string]string{}
 			}
-			if o["asked"] = asked.questions()[id]; ours {
-				o["asked"] = anonymous(o["asked"])
+			if o["asked"] = authz.receivedRequests()[id]; isWaypoint {
+				o["asked"] = stripPrincipals(o["asked"])
 			}
 			got = append(got, sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
 		}
@@ -226,10 +226,10 @@ func askAll(t *testing.T, client *http.Client, v int, cases []filterCase, asked 
 
 // lengthen replaces the short timeouts of a filter's configuration. They are for tests in one process: here a service has to hear of a request within them, and
 // to answer some, on a busy machine.
-func lengthen(o object) {
+func extendTimeouts(o object) {
 	for name, v := range o {
 		if inner, ok := v.(object); ok {
-			lengthen(inner)
+			extendTimeouts(inner)
 		} else if name == "timeout" && v == "0.3s" {
 			o[name] = "2s"
 		}
@@ -237,9 +237,9 @@ func lengthen(o object) {
 }
 
 // anonymous takes the principals out of a question of ours. Envoy knows none inside a tunnel.
-func anonymous(question string) string {
-	for _, who := range []string{"client", "waypoint"} {
-		question = strings.Replace(question, `,"principal":"spiffe://cluster.local/ns/default/sa/`+who+`"`, "", 1)
+func stripPrincipals(checkRequest string) string {
+	for _, account := range []string{"client", "waypoint"} {
+		checkRequest = strings.Replace(checkRequest, `,"principal":"spiffe://cluster.local/ns/default/sa/`+account+`"`, "", 1)
 	}
-	return question
+	return checkRequest
 }

@@ -25,23 +25,23 @@ import (
 )
 
 // httpAnswer is what the service says over HTTP.
-type httpAnswer struct {
+type httpCheckResponse struct {
 	Status  int                 `json:"status"`
 	Headers map[string][]string `json:"headers"`
 	Body    string              `json:"body"`
 }
 
 // service is the authorization service of one side. It says what the last part of a request's path names.
-type service struct {
+type authzServer struct {
 	servicev3.UnimplementedAuthorizationServer
-	grpc  map[string]object
-	http  map[string]httpAnswer
-	mu    sync.Mutex
-	asked map[string]string // by the request's id, which is in its query
+	grpcResponses map[string]object
+	httpResponses map[string]httpCheckResponse
+	mu            sync.Mutex
+	received      map[string]string // by the request's id, which is in its query
 }
 
 // what reads the name of an answer and the request's id off a path.
-func what(path string) (answer, id string) {
+func parseCheckPath(path string) (response, id string) {
 	u, err := url.Parse(path)
 	if err != nil {
 		return "", ""
@@ -49,22 +49,22 @@ func what(path string) (answer, id string) {
 	return u.Path[strings.LastIndexByte(u.Path, '/')+1:], u.Query().Get("id")
 }
 
-func (s *service) note(id, question string) {
+func (s *authzServer) recordRequest(id, checkRequest string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.asked[id] += strings.ReplaceAll(question, id, "ID")
+	s.received[id] += strings.ReplaceAll(checkRequest, id, "ID")
 }
 
-func (s *service) questions() map[string]string {
+func (s *authzServer) receivedRequests() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.asked)
+	return maps.Clone(s.received)
 }
 
 // Check implements the service over gRPC.
-func (s *service) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (s *authzServer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	a := q.GetAttributes()
-	name, id := what(a.GetRequest().GetHttp().GetPath())
+	name, id := parseCheckPath(a.GetRequest().GetHttp().GetPath())
 	q = proto.Clone(q).(*servicev3.CheckRequest)
 	a = q.GetAttributes()
 	if d := time.Since(a.GetRequest().GetTime().AsTime()); d > -time.Minute && d < time.Minute {
@@ -90,22 +90,22 @@ func (s *service) Check(ctx context.Context, q *servicev3.CheckRequest) (*servic
 	if err != nil {
 		return nil, err
 	}
-	s.note(id, string(text))
+	s.recordRequest(id, string(text))
 	if name == "hang" {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	answer, ok := s.grpc[name]
+	response, ok := s.grpcResponses[name]
 	if !ok {
 		return nil, status.Error(codes.Unavailable, "no such answer")
 	}
 	r := &servicev3.CheckResponse{}
-	return r, sidebyside.Message(answer, r)
+	return r, sidebyside.ToProto(response, r)
 }
 
 // ServeHTTP implements it over HTTP.
-func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	name, id := what(r.URL.RequestURI())
+func (s *authzServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name, id := parseCheckPath(r.URL.RequestURI())
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -114,12 +114,12 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for _, k := range slices.Sorted(maps.Keys(r.Header)) {
 		lines = append(lines, k+"="+strings.Join(r.Header[k], "|"))
 	}
-	s.note(id, strings.Join(append(lines, string(body)), ";"))
+	s.recordRequest(id, strings.Join(append(lines, string(body)), ";"))
 	if name == "hang" {
 		<-r.Context().Done()
 		return
 	}
-	a, ok := s.http[name]
+	a, ok := s.httpResponses[name]
 	if !ok {
 		a.Status = http.StatusInternalServerError
 	}

@@ -31,29 +31,29 @@ type filterCase struct {
 	Filter object `json:"filter"`
 	Route  object `json:"route"`
 	// Direct names the processor by google_grpc, and not by a cluster.
-	Direct bool `json:"direct"`
+	UseGoogleGRPC bool `json:"direct"`
 	// Says is what the processor says of a part of the messages: see processor.Process.
-	Says object `json:"says"`
+	Responses object `json:"says"`
 	// Requests are "header=value … METHOD /path body". Each is made over HTTP/1.1 and over HTTP/2. The backend answers with the request that it got.
 	Requests []string `json:"requests"`
 }
 
-const extProc = "type.googleapis.com/envoy.extensions.filters.http.ext_proc.v3."
+const extProcTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.ext_proc.v3."
 
 func filterName(i int) string { return fmt.Sprintf("processor-%d", i) }
-func hostOf(i int) string     { return fmt.Sprintf("case-%d:8080", i) }
+func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // configure adds the processor's cluster, and a filter and a virtual host for each case.
-func configure(r *testmesh.Resources, address string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("processor", address, true), sidebyside.Cluster("closed", "127.0.0.1:1", true))
-	hcm := sidebyside.Manager(r)
+func configureCases(r *testmesh.Resources, address string, cases []filterCase) {
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("processor", address, true), sidebyside.StaticCluster("closed", "127.0.0.1:1", true))
+	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
 	for i, c := range cases {
-		config := object{"@type": extProc + "ExternalProcessor", "grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}}}
-		if c.Direct {
+		config := object{"@type": extProcTypePrefix + "ExternalProcessor", "grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}}}
+		if c.UseGoogleGRPC {
 			config["grpc_service"] = object{"google_grpc": object{"target_uri": address, "stat_prefix": "processor"}}
 		}
 		maps.Copy(config, c.Filter)
@@ -64,17 +64,17 @@ func configure(r *testmesh.Resources, address string, cases []filterCase) {
 		perRoute := object{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": extProc + "ExtProcPerRoute", "disabled": true}
+				perRoute[filterName(k)] = object{"@type": extProcTypePrefix + "ExtProcPerRoute", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			perRoute[filterName(i)] = object{"@type": extProc + "ExtProcPerRoute", "overrides": c.Route}
+			perRoute[filterName(i)] = object{"@type": extProcTypePrefix + "ExtProcPerRoute", "overrides": c.Route}
 		}
 		route := func(name string, match object) object {
 			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
 				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
 			route("special", object{"prefix": "/", "headers": []any{object{"name": "x-special", "present_match": true}}}), route("plain", object{"prefix": "/"})}})
 	}
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
@@ -82,41 +82,41 @@ func configure(r *testmesh.Resources, address string, cases []filterCase) {
 }
 
 // dull are headers that the proxies add whether somebody is shown them or not; e2e/accesslog and e2e/tracing look at them.
-var dull = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upstream-service-time", "traceparent", "tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
+var ignoredHeaders = []string{"x-request-id", "x-forwarded-proto", "x-envoy-upstream-service-time", "traceparent", "tracestate", "x-envoy-attempt-count", "user-agent", "date", "server",
 	"x-envoy-expected-rq-timeout-ms", "accept-encoding"}
 
 func TestSameAsEnvoy(t *testing.T) {
 	var cases []filterCase
-	sidebyside.Read(t, "testdata/cases.yaml", &cases)
-	processors := map[string]*processor{}
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &cases)
+	processors := map[string]*extProcServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Serve: sidebyside.Echo,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
-			p := &processor{}
+			p := &extProcServer{}
 			processors[s.Name] = p
 			server := grpc.NewServer()
 			servicev3.RegisterExternalProcessorServer(server, p)
 			l := s.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }() // ends with Stop
-			configure(r, l.Addr().String(), cases)
+			configureCases(r, l.Addr().String(), cases)
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
 	var mu sync.Mutex
-	lab.Both(func(s *sidebyside.Side) {
+	lab.EachParallel(func(s *sidebyside.Side) {
 		var outcomes []sidebyside.Outcome
 		p := processors[s.Name]
 		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
 		for i, c := range cases {
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					p.play(c.Says)
-					o := sidebyside.Ask(client, hostOf(i), request)
+					p.startCase(c.Responses)
+					o := sidebyside.SendRequest(client, caseHost(i), request)
 					if c.Filter["observability_mode"] == true {
 						p.awaitStream()
 					}
-					o["shown"] = s.Neutral(p.transcript())
+					o["shown"] = s.Normalize(p.transcript())
 					outcomes = append(outcomes, sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
 				}
 			}

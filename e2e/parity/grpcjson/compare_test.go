@@ -36,12 +36,12 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type object = map[string]any
 
 // shop is the service, and its descriptor as a set.
-type shop struct {
-	item protoreflect.MessageDescriptor
-	set  []byte
+type shopService struct {
+	itemDescriptor protoreflect.MessageDescriptor
+	descriptorSet  []byte
 }
 
-func newShop(t *testing.T) *shop {
+func newShopService(t *testing.T) *shopService {
 	t.Helper()
 	text, err := os.ReadFile("testdata/shop.yaml")
 	if err != nil {
@@ -66,15 +66,15 @@ func newShop(t *testing.T) *shop {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &shop{item: d.(protoreflect.MessageDescriptor)}
-	if s.set, err = proto.Marshal(set); err != nil {
+	s := &shopService{itemDescriptor: d.(protoreflect.MessageDescriptor)}
+	if s.descriptorSet, err = proto.Marshal(set); err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
 // ServeHTTP is the service: it answers with what it got, in a field. The item "missing" is not there, and "late" fails after its answer.
-func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *shopService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	if err != nil {
 		return
@@ -83,11 +83,13 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		_, _ = fmt.Fprintf(w, "%s %s %s", r.Method, r.URL, body)
 		return
 	}
-	field := func(name protoreflect.Name) protoreflect.FieldDescriptor { return s.item.Fields().ByName(name) }
+	field := func(name protoreflect.Name) protoreflect.FieldDescriptor {
+		return s.itemDescriptor.Fields().ByName(name)
+	}
 	var texts []string
 	id := ""
 	for len(body) >= 5 {
-		in := dynamicpb.NewMessage(s.item)
+		in := dynamicpb.NewMessage(s.itemDescriptor)
 		n := binary.BigEndian.Uint32(body[1:])
 		if proto.Unmarshal(body[5:5+n], in) != nil {
 			w.Header().Set("Grpc-Status", "13")
@@ -107,20 +109,20 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Trailer", "Grpc-Status")
-	answers := []string{r.URL.Path + " " + strings.Join(texts, "")}
+	responses := []string{r.URL.Path + " " + strings.Join(texts, "")}
 	switch {
 	case strings.HasSuffix(r.URL.Path, "/Watch") && id == "none":
-		answers = nil
+		responses = nil
 	case strings.HasSuffix(r.URL.Path, "/Watch"):
-		answers = []string{"one", "two", answers[0]}
+		responses = []string{"one", "two", responses[0]}
 	case strings.HasSuffix(r.URL.Path, "/Talk"):
-		answers = texts
+		responses = texts
 	}
-	if len(answers) != 1 {
+	if len(responses) != 1 {
 		_ = http.NewResponseController(w).Flush() // a stream has no content-length
 	}
-	for _, got := range answers {
-		out := dynamicpb.NewMessage(s.item)
+	for _, got := range responses {
+		out := dynamicpb.NewMessage(s.itemDescriptor)
 		out.Set(field("got"), protoreflect.ValueOfString(got))
 		out.Set(field("how_many"), protoreflect.ValueOfInt64(int64(len(id))))
 		b, err := proto.Marshal(out)
@@ -132,12 +134,12 @@ func (s *shop) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Grpc-Status", map[bool]string{true: "13", false: "0"}[id == "late"])
 }
 
-func (s *shop) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
+func (s *shopService) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
 	(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	s := newShop(t)
+	s := newShopService(t)
 	text, err := os.ReadFile("testdata/requests.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -153,10 +155,10 @@ func TestSameAsEnvoy(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
 				Serve: s.serve, Port: testmesh.HTTP2,
 				Edit: func(_ *sidebyside.Side, r *testmesh.Resources) {
-					hcm := sidebyside.Manager(r)
+					hcm := sidebyside.ConnectionManager(r)
 					filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" })
 					config := object{"@type": "type.googleapis.com/envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
-						"proto_descriptor_bin": base64.StdEncoding.EncodeToString(s.set), "services": []any{"shop.Cart"}}
+						"proto_descriptor_bin": base64.StdEncoding.EncodeToString(s.descriptorSet), "services": []any{"shop.Cart"}}
 					maps.Copy(config, options[name])
 					hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "transcoder", "typed_config": config}))
 				},
@@ -167,7 +169,7 @@ func TestSameAsEnvoy(t *testing.T) {
 				for line := range strings.Lines(string(text)) {
 					method, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
 					path, body, _ := strings.Cut(rest, " ")
-					got[side] = append(got[side], sidebyside.Outcome{Case: strings.TrimSpace(line), Request: name, Values: ask(t, client, method, path, body)})
+					got[side] = append(got[side], sidebyside.Outcome{Case: strings.TrimSpace(line), Request: name, Values: sendRequest(t, client, method, path, body)})
 				}
 			})
 			lab.Compare(t, got, nil, "testdata/differences-"+name+".txt")
@@ -175,7 +177,7 @@ func TestSameAsEnvoy(t *testing.T) {
 	}
 }
 
-func ask(t *testing.T, client *http.Client, method, path, body string) map[string]string {
+func sendRequest(t *testing.T, client *http.Client, method, path, body string) map[string]string {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), method, "http://a"+path, strings.NewReader(body))
 	if err != nil {

@@ -39,20 +39,20 @@ type filterCase struct {
 	Requests []string `json:"requests"`
 }
 
-type file struct {
-	Tokens map[string]token `json:"tokens"`
-	Cases  []filterCase     `json:"cases"`
+type caseFile struct {
+	Tokens map[string]tokenSpec `json:"tokens"`
+	Cases  []filterCase         `json:"cases"`
 }
 
-const jwtAuthn = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3."
+const jwtAuthnTypePrefix = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3."
 
 func filterName(i int) string { return fmt.Sprintf("jwt-%d", i) }
-func hostOf(i int) string     { return fmt.Sprintf("case-%d:8080", i) }
+func caseHost(i int) string   { return fmt.Sprintf("case-%d:8080", i) }
 
 // configure adds the cluster of the server of keys, a filter and a virtual host for each case, and a log.
-func configure(r *testmesh.Resources, keys, log string, cases []filterCase) {
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("keys", keys, false), sidebyside.Cluster("closed", "127.0.0.1:1", false))
-	hcm := sidebyside.Manager(r)
+func configureCases(r *testmesh.Resources, jwksAddr, log string, cases []filterCase) {
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("keys", jwksAddr, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+	hcm := sidebyside.ConnectionManager(r)
 	hcm["access_log"] = []any{object{"name": "log", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
 		"log_format": object{"text_format_source": object{"inline_string": "%REQ(X-REQUEST-ID)%\t%RESPONSE_CODE_DETAILS%\t%RESPONSE_FLAGS%\t%DYNAMIC_METADATA(envoy.filters.http.jwt_authn)%\n"}},
@@ -62,19 +62,19 @@ func configure(r *testmesh.Resources, keys, log string, cases []filterCase) {
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
 	var added, hosts []any
 	for i, c := range cases {
-		config := object{"@type": jwtAuthn + "JwtAuthentication"}
+		config := object{"@type": jwtAuthnTypePrefix + "JwtAuthentication"}
 		maps.Copy(config, c.Filter)
 		added = append(added, object{"name": filterName(i), "typed_config": config})
 		perRoute := object{}
 		for k := range cases {
 			if k != i {
-				perRoute[filterName(k)] = object{"@type": jwtAuthn + "PerRouteConfig", "disabled": true}
+				perRoute[filterName(k)] = object{"@type": jwtAuthnTypePrefix + "PerRouteConfig", "disabled": true}
 			}
 		}
 		if c.Route != nil {
-			own := object{"@type": jwtAuthn + "PerRouteConfig"}
-			maps.Copy(own, c.Route)
-			perRoute[filterName(i)] = own
+			routeConfig := object{"@type": jwtAuthnTypePrefix + "PerRouteConfig"}
+			maps.Copy(routeConfig, c.Route)
+			perRoute[filterName(i)] = routeConfig
 		}
 		route := func(name string, match object) object {
 			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
@@ -82,7 +82,7 @@ func configure(r *testmesh.Resources, keys, log string, cases []filterCase) {
 		}
 		admin := object{"filter": "envoy.filters.http.jwt_authn", "path": []any{object{"key": "payload"}, object{"key": "role"}},
 			"value": object{"string_match": object{"exact": "admin"}}}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
 			route("forged", object{"prefix": "/", "headers": []any{object{"name": "x-sub", "string_match": object{"exact": "forged"}}}}),
 			route("admin", object{"prefix": "/", "dynamic_metadata": []any{admin}}), route("plain", object{"prefix": "/"})}})
 	}
@@ -91,14 +91,14 @@ func configure(r *testmesh.Resources, keys, log string, cases []filterCase) {
 }
 
 // dull are headers that the proxies add whatever a token says; e2e/accesslog and e2e/tracing look at them.
-var dull = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
+var ignoredHeaders = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
 	"X-B3-Traceid", "X-B3-Spanid", "X-B3-Sampled", "X-Envoy-Expected-Rq-Timeout-Ms"}
 
-func show(h http.Header) string {
+func formatHeaders(h http.Header) string {
 	var lines []string
 	for _, k := range slices.Sorted(maps.Keys(h)) {
-		none := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
-		if !none && !slices.Contains(dull, k) {
+		zeroLength := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		if !zeroLength && !slices.Contains(ignoredHeaders, k) {
 			lines = append(lines, k+"="+strings.Join(h[k], "|"))
 		}
 	}
@@ -106,16 +106,16 @@ func show(h http.Header) string {
 }
 
 // pod answers with the request that it got.
-func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
-		text := r.Method + " " + r.URL.RequestURI() + " " + show(r.Header)
+		text := r.Method + " " + r.URL.RequestURI() + " " + formatHeaders(r.Header)
 		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
 		return err == nil
 	})
 }
 
 // ask makes a request and returns what came of it, by what it is.
-func ask(client *http.Client, host, request, id string) (map[string]string, error) {
+func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	parts := strings.Split(request, " | ")
 	method, path, _ := strings.Cut(parts[0], " ")
 	r, err := http.NewRequest(method, "http://"+host+path, nil) //nolint:noctx // the client has a timeout
@@ -136,11 +136,11 @@ func ask(client *http.Client, host, request, id string) (map[string]string, erro
 	for name, value := range resp.Trailer {
 		resp.Header["Trailer-"+name] = value
 	}
-	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body), "headers": show(resp.Header)}, err
+	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body), "headers": formatHeaders(resp.Header)}, err
 }
 
 // logged adds what the log says of each request. Envoy writes it every ten seconds.
-func logged(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
+func addLoggedValues(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
 		text, err := os.ReadFile(path) //nolint:gosec // of the test
@@ -172,26 +172,26 @@ func logged(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var f file
-	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	var f caseFile
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
 	issuer, tokens := newIssuer(t), map[string]string{}
 	for name, k := range f.Tokens {
-		tokens[name] = issuer.make(t, k)
+		tokens[name] = issuer.issue(t, k)
 	}
 	for i := range f.Cases {
-		issuer.fillAll(t, f.Cases[i].Filter)
+		issuer.expandAll(t, f.Cases[i].Filter)
 	}
-	servers := map[string]*keyServer{}
+	servers := map[string]*jwksServer{}
 	logOf := func(s *sidebyside.Side) string { return filepath.Join(s.Dir, "access.log") }
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: pod,
+		Serve: serveEcho,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if servers[s.Name] == nil {
-				servers[s.Name] = &keyServer{good: issuer.keys(t, "RS256 ES256"), asked: map[string]string{}}
+				servers[s.Name] = &jwksServer{validJWKS: issuer.jwks(t, "RS256 ES256"), firstRequests: map[string]string{}}
 			}
 			l := s.Listen()
 			go func() { _ = http.Serve(l, servers[s.Name]) }() //nolint:gosec // ends with the listener
-			configure(r, l.Addr().String(), logOf(s), f.Cases)
+			configureCases(r, l.Addr().String(), logOf(s), f.Cases)
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -202,7 +202,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			for k, request := range c.Requests {
 				for v := range 4 {
 					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-					values, err := ask(clients[v%2], hostOf(i), issuer.fill(t, request, tokens), id)
+					values, err := sendRequest(clients[v%2], caseHost(i), issuer.expand(t, request, tokens), id)
 					if err != nil {
 						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 					}
@@ -212,11 +212,11 @@ func TestSameAsEnvoy(t *testing.T) {
 				}
 			}
 		}
-		logged(t, logOf(s), byID)
+		addLoggedValues(t, logOf(s), byID)
 		server := servers[s.Name]
 		server.mu.Lock()
 		defer server.mu.Unlock()
-		got[s] = append(got[s], sidebyside.Outcome{Case: "keys", Request: "what servers of keys are asked", Values: server.asked})
+		got[s] = append(got[s], sidebyside.Outcome{Case: "keys", Request: "what servers of keys are asked", Values: server.firstRequests})
 	})
 	lab.Compare(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"}, "testdata/differences.txt")
 }

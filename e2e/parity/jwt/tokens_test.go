@@ -22,23 +22,23 @@ import (
 )
 
 // token is how testdata/cases.yaml describes one.
-type token struct {
+type tokenSpec struct {
 	// Alg names the key, too. Claims are the payload, whatever it is; Header are further parameters.
 	Alg    string            `json:"alg"`
 	Claims string            `json:"claims"`
 	Header map[string]string `json:"header"`
 	// Secret: it is signed with HS256, and the public keys are the secret.
-	Secret bool `json:"secret"`
+	PublicKeyAsSecret bool `json:"secret"`
 	// Says is the algorithm in the header of a token that is signed with ES256.
-	Says string `json:"says"`
+	DeclaredAlg string `json:"says"`
 	// Sections are encoded and joined in place of all that: there is no good signature.
 	Sections []string `json:"sections"`
 }
 
 // issuer has a private key for each algorithm.
-type issuer map[string]any
+type tokenIssuer map[string]any
 
-func newIssuer(t *testing.T) issuer {
+func newIssuer(t *testing.T) tokenIssuer {
 	t.Helper()
 	key := func(k crypto.PrivateKey, err error) crypto.PrivateKey {
 		if err != nil {
@@ -47,7 +47,7 @@ func newIssuer(t *testing.T) issuer {
 		return k
 	}
 	_, ed, err := ed25519.GenerateKey(rand.Reader)
-	return issuer{
+	return tokenIssuer{
 		"RS256": key(rsa.GenerateKey(rand.Reader, 2048)), "PS384": key(rsa.GenerateKey(rand.Reader, 2048)), "EdDSA": key(ed, err),
 		"ES256": key(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), "ES512": key(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)),
 		"HS256": []byte(strings.Repeat("k", 32)),
@@ -55,7 +55,7 @@ func newIssuer(t *testing.T) issuer {
 }
 
 // keys is a JWKS; a name with a minus is that of a key that doesn't say what it is for.
-func (i issuer) keys(t *testing.T, names string) string {
+func (i tokenIssuer) jwks(t *testing.T, names string) string {
 	t.Helper()
 	var set jose.JSONWebKeySet
 	for _, alg := range strings.Fields(names) {
@@ -76,7 +76,7 @@ func (i issuer) keys(t *testing.T, names string) string {
 	return string(text)
 }
 
-func (i issuer) make(t *testing.T, k token) string {
+func (i tokenIssuer) issue(t *testing.T, k tokenSpec) string {
 	t.Helper()
 	if k.Sections != nil {
 		var out []string
@@ -85,18 +85,18 @@ func (i issuer) make(t *testing.T, k token) string {
 		}
 		return strings.Join(out, ".")
 	}
-	if k.Says != "" {
-		return i.mislabelled(t, k)
+	if k.DeclaredAlg != "" {
+		return i.issueMislabeled(t, k)
 	}
 	o := (&jose.SignerOptions{}).WithHeader("kid", k.Alg)
 	for name, value := range k.Header {
 		o.WithHeader(jose.HeaderKey(name), value)
 	}
-	with := jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Alg), Key: i[k.Alg]}
-	if k.Secret {
-		with, o = jose.SigningKey{Algorithm: jose.HS256, Key: []byte(i.keys(t, "RS256-"))}, nil
+	signingKey := jose.SigningKey{Algorithm: jose.SignatureAlgorithm(k.Alg), Key: i[k.Alg]}
+	if k.PublicKeyAsSecret {
+		signingKey, o = jose.SigningKey{Algorithm: jose.HS256, Key: []byte(i.jwks(t, "RS256-"))}, nil
 	}
-	s, err := jose.NewSigner(with, o)
+	s, err := jose.NewSigner(signingKey, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,10 +112,10 @@ func (i issuer) make(t *testing.T, k token) string {
 }
 
 // mislabelled makes a token whose header names another algorithm than that of its signature.
-func (i issuer) mislabelled(t *testing.T, k token) string {
+func (i tokenIssuer) issueMislabeled(t *testing.T, k tokenSpec) string {
 	t.Helper()
 	encode := base64.RawURLEncoding.EncodeToString
-	text := encode([]byte(`{"alg":"`+k.Says+`"}`)) + "." + encode([]byte(k.Claims))
+	text := encode([]byte(`{"alg":"`+k.DeclaredAlg+`"}`)) + "." + encode([]byte(k.Claims))
 	sum := sha256.Sum256([]byte(text))
 	r, s, err := ecdsa.Sign(rand.Reader, i["ES256"].(*ecdsa.PrivateKey), sum[:])
 	if err != nil {
@@ -127,14 +127,14 @@ func (i issuer) mislabelled(t *testing.T, k token) string {
 	return text + "." + encode(signature)
 }
 
-var placeholder = regexp.MustCompile(`\$\{[^}]+\}`)
+var placeholderPattern = regexp.MustCompile(`\$\{[^}]+\}`)
 
 // fill replaces ${NAME} by a token, and ${keys ALG…} by a JWKS.
-func (i issuer) fill(t *testing.T, text string, tokens map[string]string) string {
-	return placeholder.ReplaceAllStringFunc(text, func(s string) string {
+func (i tokenIssuer) expand(t *testing.T, text string, tokens map[string]string) string {
+	return placeholderPattern.ReplaceAllStringFunc(text, func(s string) string {
 		s = s[2 : len(s)-1]
 		if names, ok := strings.CutPrefix(s, "keys "); ok {
-			return i.keys(t, names)
+			return i.jwks(t, names)
 		}
 		if tokens[s] == "" {
 			t.Fatalf("no token %q", s)
@@ -144,40 +144,40 @@ func (i issuer) fill(t *testing.T, text string, tokens map[string]string) string
 }
 
 // fillAll is fill for all texts below v.
-func (i issuer) fillAll(t *testing.T, v any) any {
+func (i tokenIssuer) expandAll(t *testing.T, v any) any {
 	switch v := v.(type) {
 	case string:
-		return i.fill(t, v, nil)
+		return i.expand(t, v, nil)
 	case []any:
 		for k := range v {
-			v[k] = i.fillAll(t, v[k])
+			v[k] = i.expandAll(t, v[k])
 		}
 	case object:
 		for k := range v {
-			v[k] = i.fillAll(t, v[k])
+			v[k] = i.expandAll(t, v[k])
 		}
 	}
 	return v
 }
 
 // keyServer answers by the path's first part.
-type keyServer struct {
-	good  string
-	mu    sync.Mutex
-	asked map[string]string // the heads of the first questions, by path
+type jwksServer struct {
+	validJWKS     string
+	mu            sync.Mutex
+	firstRequests map[string]string // the heads of the first questions, by path
 }
 
-func (s *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	r.Header.Del("X-Forwarded-For") // Envoy's own address
 	r.Header.Del("X-Envoy-Internal")
 	s.mu.Lock()
-	if s.asked[r.URL.Path] == "" {
-		s.asked[r.URL.Path] = r.Method + " " + r.Host + r.RequestURI + " " + show(r.Header)
+	if s.firstRequests[r.URL.Path] == "" {
+		s.firstRequests[r.URL.Path] = r.Method + " " + r.Host + r.RequestURI + " " + formatHeaders(r.Header)
 	}
 	s.mu.Unlock()
 	switch kind, _, _ := strings.Cut(r.URL.Path[1:], "/"); kind {
 	case "good":
-		_, _ = w.Write([]byte(s.good))
+		_, _ = w.Write([]byte(s.validJWKS))
 	case "garbage":
 		_, _ = w.Write([]byte("<html>"))
 	case "none":
@@ -186,6 +186,6 @@ func (s *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "slow":
 		<-r.Context().Done()
 	default:
-		http.Error(w, s.good, http.StatusNotFound)
+		http.Error(w, s.validJWKS, http.StatusNotFound)
 	}
 }

@@ -29,12 +29,12 @@ type scriptCase struct {
 	Requests []string `json:"requests"`
 }
 
-func hostOf(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
+func caseHost(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
 
 // configure adds a Lua filter, and a virtual host with a script of its own for each case.
-func configure(r *testmesh.Resources, service string, cases []scriptCase) {
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("service", service, false), sidebyside.Cluster("closed", "127.0.0.1:1", false))
-	hcm := sidebyside.Manager(r)
+func configureCases(r *testmesh.Resources, service string, cases []scriptCase) {
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false), sidebyside.StaticCluster("closed", "127.0.0.1:1", false))
+	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
 	rc := hcm["route_config"].(object)
 	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
@@ -42,7 +42,7 @@ func configure(r *testmesh.Resources, service string, cases []scriptCase) {
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "envoy.filters.http.lua", "typed_config": object{"@type": lua}}))
 	var hosts []any
 	for i, c := range cases {
-		hosts = append(hosts, object{"name": hostOf(i), "domains": []any{hostOf(i)}, "metadata": object{"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}}}, "routes": []any{object{
+		hosts = append(hosts, object{"name": caseHost(i), "domains": []any{caseHost(i)}, "metadata": object{"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}}}, "routes": []any{object{
 			"name": "plain", "match": object{"prefix": "/"}, "route": object{"cluster": pod},
 			"metadata":                object{"filter_metadata": object{"envoy.filters.http.lua": object{"plan": "gold"}}},
 			"typed_per_filter_config": object{"envoy.filters.http.lua": object{"@type": lua + "PerRoute", "source_code": object{"inline_string": c.Script}}},
@@ -52,7 +52,7 @@ func configure(r *testmesh.Resources, service string, cases []scriptCase) {
 }
 
 // service is the server that scripts call.
-func service(w http.ResponseWriter, r *http.Request) {
+func serveCallout(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/deny":
 		w.Header().Set("X-Why", "because")
@@ -70,7 +70,7 @@ func service(w http.ResponseWriter, r *http.Request) {
 }
 
 // language returns a case for each expression in the filter's language.txt.
-func language(t *testing.T) (cases []scriptCase) {
+func languageCases(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
 		text, err := os.ReadFile("../../../waypoint/filters/lua/testdata/" + name)
@@ -90,14 +90,14 @@ func language(t *testing.T) (cases []scriptCase) {
 
 func TestSameAsEnvoy(t *testing.T) {
 	var cases []scriptCase
-	sidebyside.Read(t, "testdata/scripts.yaml", &cases)
-	cases = append(cases, language(t)...)
+	sidebyside.ReadYAML(t, "testdata/scripts.yaml", &cases)
+	cases = append(cases, languageCases(t)...)
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Serve: sidebyside.Echo,
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			l := s.Listen()
-			go func() { _ = http.Serve(l, http.HandlerFunc(service)) }() //nolint:gosec // ends with the listener
-			configure(r, l.Addr().String(), cases)
+			go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }() //nolint:gosec // ends with the listener
+			configureCases(r, l.Addr().String(), cases)
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -112,7 +112,7 @@ func TestSameAsEnvoy(t *testing.T) {
 			}
 			for _, request := range c.Requests {
 				for v, client := range clients {
-					got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: sidebyside.Ask(client, hostOf(i), request)})
+					got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: sidebyside.SendRequest(client, caseHost(i), request)})
 				}
 			}
 		}

@@ -43,21 +43,21 @@ type limitCase struct {
 }
 
 // file is testdata/cases.yaml.
-type file struct {
+type caseFile struct {
 	// Answers are what the service says, by domain.
-	Answers map[string]object `json:"answers"`
-	Cases   []limitCase       `json:"cases"`
+	Responses map[string]object `json:"answers"`
+	Cases     []limitCase       `json:"cases"`
 }
 
 // service is the rate limit service of one side.
-type service struct {
+type rateLimitServer struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	answers map[string]object
-	mu      sync.Mutex
-	asked   map[string]string // by the request's id, which is the last descriptor's last entry
+	responses map[string]object
+	mu        sync.Mutex
+	received  map[string]string // by the request's id, which is the last descriptor's last entry
 }
 
-func (s *service) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *rateLimitServer) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
 	d := q.GetDescriptors()
 	last := d[len(d)-1].GetEntries()
 	id := last[len(last)-1].GetValue()
@@ -66,21 +66,21 @@ func (s *service) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitReque
 		return nil, err
 	}
 	s.mu.Lock()
-	s.asked[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "") // protojson puts spaces at random
+	s.received[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "") // protojson puts spaces at random
 	s.mu.Unlock()
-	answer, ok := s.answers[q.GetDomain()]
+	response, ok := s.responses[q.GetDomain()]
 	if !ok {
 		return nil, errors.New("there is no such domain")
 	}
 	a := &servicev3.RateLimitResponse{}
-	return a, sidebyside.Message(answer, a)
+	return a, sidebyside.ToProto(response, a)
 }
 
 // questions are those so far.
-func (s *service) questions() map[string]string {
+func (s *rateLimitServer) receivedRequests() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return maps.Clone(s.asked)
+	return maps.Clone(s.received)
 }
 
 const (
@@ -91,9 +91,9 @@ const (
 )
 
 // configure adds the filters, and a virtual host with a route for each case.
-func configure(r *testmesh.Resources, service string, cases []limitCase) {
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("limits", service, true))
-	hcm := sidebyside.Manager(r)
+func configureCases(r *testmesh.Resources, service string, cases []limitCase) {
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("limits", service, true))
+	hcm := sidebyside.ConnectionManager(r)
 	filters := hcm["http_filters"].([]any)
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
 		any(object{"name": localFilter, "typed_config": object{"@type": localType, "stat_prefix": "local"}}),
@@ -107,27 +107,27 @@ func configure(r *testmesh.Resources, service string, cases []limitCase) {
 		action := object{"cluster": pod}
 		maps.Copy(action, c.Route)
 		route := object{"name": c.Name, "match": object{"prefix": "/"}, "route": action, "metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
-		per := object{}
+		perRoute := object{}
 		if c.Local != nil {
-			per[localFilter] = merge(object{"@type": localType, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
+			perRoute[localFilter] = merge(object{"@type": localType, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
 		}
 		if c.Global != nil {
-			per[globalFilter] = merge(object{"@type": globalType + "PerRoute"}, c.Global)
+			perRoute[globalFilter] = merge(object{"@type": globalType + "PerRoute"}, c.Global)
 		}
-		if len(per) > 0 {
-			route["typed_per_filter_config"] = per
+		if len(perRoute) > 0 {
+			route["typed_per_filter_config"] = perRoute
 		}
-		hosts = append(hosts, merge(object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{route}}, c.Host))
+		hosts = append(hosts, merge(object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{route}}, c.Host))
 	}
 	rc["virtual_hosts"] = hosts
 }
 
 func merge(a, b object) object { maps.Copy(a, b); return a }
 
-func hostOf(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
 // pod answers with the headers that came beside those of the client's own.
-func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveAddedHeaders(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		body := ""
 		for _, name := range []string{"X-Limited", "X-Plan"} {
@@ -141,11 +141,11 @@ func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
 }
 
 // looked are the headers of answers that are compared.
-var looked = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited", "Retry-After", "Content-Type",
+var comparedHeaders = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited", "Retry-After", "Content-Type",
 	"Grpc-Status", "Grpc-Message", "X-Added", "X-Service"}
 
 // outcome is what came of one request, by what it is.
-func outcome(client *http.Client, host, request, id string) (map[string]string, error) {
+func sendRequest(client *http.Client, host, request, id string) (map[string]string, error) {
 	words := strings.Fields(request)
 	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1], nil) //nolint:noctx // the client has a timeout
 	if err != nil {
@@ -163,28 +163,28 @@ func outcome(client *http.Client, host, request, id string) (map[string]string, 
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(resp.Body)
 	out := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body)}
-	for _, name := range looked {
+	for _, name := range comparedHeaders {
 		out[strings.ToLower(name)] = strings.Join(resp.Header.Values(name), ",")
 	}
 	return out, err
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var f file
-	sidebyside.Read(t, "testdata/cases.yaml", &f)
-	services := map[string]*service{}
+	var f caseFile
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &f)
+	services := map[string]*rateLimitServer{}
 	lab := sidebyside.Start(t, sidebyside.Options{
-		Serve: pod, Method: "GET",
+		Serve: serveAddedHeaders, Method: "GET",
 		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			if services[s.Name] == nil {
-				services[s.Name] = &service{answers: f.Answers, asked: map[string]string{}}
+				services[s.Name] = &rateLimitServer{responses: f.Responses, received: map[string]string{}}
 			}
 			server := grpc.NewServer()
 			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
 			l := s.Listen()
 			t.Cleanup(server.Stop)
 			go func() { _ = server.Serve(l) }() // ends with Stop
-			configure(r, l.Addr().String(), f.Cases)
+			configureCases(r, l.Addr().String(), f.Cases)
 		},
 	})
 	got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -193,7 +193,7 @@ func TestSameAsEnvoy(t *testing.T) {
 		for i, c := range f.Cases {
 			for k, request := range c.Requests {
 				id := fmt.Sprintf("id-%d-%d", i, k)
-				o, err := outcome(client, hostOf(i), request, id)
+				o, err := sendRequest(client, caseHost(i), request, id)
 				if err != nil {
 					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
 				}
@@ -203,17 +203,17 @@ func TestSameAsEnvoy(t *testing.T) {
 		}
 	})
 	// What is counted when a request is over is counted a little later.
-	theirs, ours := services["Envoy"].questions(), services["ours"].questions()
+	envoyRequests, waypointRequests := services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
 	for range 500 {
-		if len(theirs) == len(ours) {
+		if len(envoyRequests) == len(waypointRequests) {
 			break
 		}
 		time.Sleep(10 * time.Millisecond)
-		theirs, ours = services["Envoy"].questions(), services["ours"].questions()
+		envoyRequests, waypointRequests = services["Envoy"].receivedRequests(), services["ours"].receivedRequests()
 	}
 	for i := range got[lab.Envoy] {
-		a, b := got[lab.Envoy][i].Values, got[lab.Ours][i].Values
-		a["asked"], b["asked"] = theirs[a["id"]], ours[b["id"]]
+		a, b := got[lab.Envoy][i].Values, got[lab.Waypoint][i].Values
+		a["asked"], b["asked"] = envoyRequests[a["id"]], waypointRequests[b["id"]]
 	}
 	lab.Compare(t, got, []string{".http_local_rate_limit.", ".ratelimit."}, "testdata/differences.txt")
 }

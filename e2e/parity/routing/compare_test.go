@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type object = map[string]any
 
 // setting is one of testdata/cases.yaml: a connection manager.
-type setting struct {
+type routingScenario struct {
 	Name string `json:"name"`
 	// Manager and Routes are fields of the connection manager, and of its route configuration.
 	Manager, Routes object
@@ -37,10 +37,10 @@ type setting struct {
 	} `json:"cases"`
 }
 
-func hostOf(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+func caseHost(i int) string { return fmt.Sprintf("case-%d:8080", i) }
 
-func (s *setting) configure(r *testmesh.Resources) {
-	hcm := sidebyside.Manager(r)
+func (s *routingScenario) configure(r *testmesh.Resources) {
+	hcm := sidebyside.ConnectionManager(r)
 	maps.Copy(hcm, s.Manager)
 	rc := hcm["route_config"].(object)
 	maps.Copy(rc, s.Routes)
@@ -56,7 +56,7 @@ func (s *setting) configure(r *testmesh.Resources) {
 				object{"header": object{"key": "x-route", "value": name}},
 				object{"header": object{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"}}}}
 		}
-		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{caseHost(i)}, "routes": []any{
 			route("wanted", c.Match, c.Rewrite), route("other", object{"prefix": "/"}, "")}})
 	}
 	rc["virtual_hosts"] = hosts
@@ -74,13 +74,13 @@ func (s *setting) configure(r *testmesh.Resources) {
 }
 
 // seen are the headers that are compared at the backend.
-var seen = []string{"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path", "X-Envoy-Internal"}
+var comparedHeaders = []string{"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path", "X-Envoy-Internal"}
 
 // pod answers with what it got.
-func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+func serveEcho(_ *sidebyside.Side, c *sidebyside.Conn) {
 	c.ServeHTTP1(func(r *http.Request) bool {
 		text := r.URL.RequestURI()
-		for _, name := range seen {
+		for _, name := range comparedHeaders {
 			if v, ok := r.Header[name]; ok {
 				text += "\n" + name + ": " + strings.Join(v, ",")
 			}
@@ -91,7 +91,7 @@ func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
 	})
 }
 
-func ask(client *http.Client, host, request string) (map[string]string, error) {
+func sendRequest(client *http.Client, host, request string) (map[string]string, error) {
 	words := strings.Fields(request)
 	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil) //nolint:noctx // the client has a timeout
 	if err != nil {
@@ -113,12 +113,12 @@ func ask(client *http.Client, host, request string) (map[string]string, error) {
 }
 
 func TestSameAsEnvoy(t *testing.T) {
-	var settings []setting
-	sidebyside.Read(t, "testdata/cases.yaml", &settings)
+	var settings []routingScenario
+	sidebyside.ReadYAML(t, "testdata/cases.yaml", &settings)
 	for _, s := range settings {
 		t.Run(s.Name, func(t *testing.T) {
 			lab := sidebyside.Start(t, sidebyside.Options{
-				Serve: pod,
+				Serve: serveEcho,
 				Edit:  func(_ *sidebyside.Side, r *testmesh.Resources) { s.configure(r) },
 			})
 			got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -127,7 +127,7 @@ func TestSameAsEnvoy(t *testing.T) {
 				for k, c := range s.Cases {
 					for _, request := range c.Requests {
 						for v, client := range clients {
-							o, err := ask(client, hostOf(k), request)
+							o, err := sendRequest(client, caseHost(k), request)
 							if err != nil {
 								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
 							}

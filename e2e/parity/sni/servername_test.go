@@ -26,25 +26,25 @@ type object = map[string]any
 func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 // heard is a connection without a server, which keeps what a client says.
-type heard struct {
+type recordingConn struct {
 	net.Conn
-	said strings.Builder
+	written strings.Builder
 }
 
-func (h *heard) Write(p []byte) (int, error)      { return h.said.Write(p) }
-func (h *heard) Read([]byte) (int, error)         { return 0, io.EOF }
-func (h *heard) SetWriteDeadline(time.Time) error { return nil }
-func (h *heard) Close() error                     { return nil }
+func (h *recordingConn) Write(p []byte) (int, error)      { return h.written.Write(p) }
+func (h *recordingConn) Read([]byte) (int, error)         { return 0, io.EOF }
+func (h *recordingConn) SetWriteDeadline(time.Time) error { return nil }
+func (h *recordingConn) Close() error                     { return nil }
 
 // hello is what Go's client says first, with a post-quantum key share.
-func hello(name string) string {
-	h := &heard{}
+func clientHello(name string) string {
+	h := &recordingConn{}
 	_ = tls.Client(h, &tls.Config{ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}).Handshake() //nolint:gosec // it ends for want of an answer
-	return h.said.String()
+	return h.written.String()
 }
 
 // cut puts a hello into records of n bytes.
-func cut(hello string, n int) string {
+func splitRecords(hello string, n int) string {
 	var out []byte
 	for part := range slices.Chunk([]byte(hello[5:]), n) {
 		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))), part...) //nolint:gosec // short
@@ -53,45 +53,45 @@ func cut(hello string, n int) string {
 }
 
 // Each case is asked about with a DENY of app.example and with an ALLOW of it.
-var cases = []struct {
-	title, says string
-	deny, allow string // what comes of it through Envoy: "passes" or "closed"
-	safer       bool   // ours closes it with the DENY, too
-	logged      string // the name, in both logs
+var sniCases = []struct {
+	title, firstBytes string
+	deny, allow       string // what comes of it through Envoy: "passes" or "closed"
+	stricter          bool   // ours closes it with the DENY, too
+	loggedName        string // the name, in both logs
 }{
-	{"the name", hello("app.example"), "closed", "passes", false, "app.example"},
-	{"in capitals", hello("APP.example"), "closed", "passes", false, "app.example"},
-	{"another name", hello("other.example"), "passes", "closed", false, "other.example"},
-	{"no name", hello(""), "passes", "closed", false, "-"},
-	{"records of 40 bytes", cut(hello("app.example"), 40), "closed", "passes", false, "app.example"},
-	{"a dot at its end", strings.Replace(hello("app.examplex"), "app.examplex", "app.example.", 1), "passes", "closed", true, "app.example."},
-	{"a character that hosts do not have", strings.Replace(hello("app-example"), "app-example", "app\nexample", 1), "passes", "closed", false, "invalid:app_example"},
+	{"the name", clientHello("app.example"), "closed", "passes", false, "app.example"},
+	{"in capitals", clientHello("APP.example"), "closed", "passes", false, "app.example"},
+	{"another name", clientHello("other.example"), "passes", "closed", false, "other.example"},
+	{"no name", clientHello(""), "passes", "closed", false, "-"},
+	{"records of 40 bytes", splitRecords(clientHello("app.example"), 40), "closed", "passes", false, "app.example"},
+	{"a dot at its end", strings.Replace(clientHello("app.examplex"), "app.examplex", "app.example.", 1), "passes", "closed", true, "app.example."},
+	{"a character that hosts do not have", strings.Replace(clientHello("app-example"), "app-example", "app\nexample", 1), "passes", "closed", false, "invalid:app_example"},
 	{"no TLS", "hello, who is there?\n", "passes", "closed", false, "-"},
-	{"an alert before it, and a record of another version", "\x15\x03\x01\x00\x02\x02\x28" + hello("app.example"), "passes", "closed", true, "-"},
-	{"a record of version 4", "\x16\x04" + hello("app.example")[2:], "passes", "closed", true, "-"},
+	{"an alert before it, and a record of another version", "\x15\x03\x01\x00\x02\x02\x28" + clientHello("app.example"), "passes", "closed", true, "-"},
+	{"a record of version 4", "\x16\x04" + clientHello("app.example")[2:], "passes", "closed", true, "-"},
 }
 
-func TestServerNamesBesideEnvoy(t *testing.T) {
+func TestSNIPoliciesMatchEnvoy(t *testing.T) {
 	for _, action := range []string{"DENY", "ALLOW"} {
 		t.Run(action, func(t *testing.T) {
-			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configure(s, r, action) },
+			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configureSNIPolicy(s, r, action) },
 				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) {
 					if _, err := c.ReadByte(); err == nil {
 						_, _ = io.WriteString(c, "heard") // the client sees it fail
 						_, _ = io.Copy(io.Discard, c)     // a pod that leaves with bytes unread resets the tunnel, and its answer may be lost
 					}
 				}})
-			for _, c := range cases {
+			for _, c := range sniCases {
 				want := c.deny
 				if action == "ALLOW" {
 					want = c.allow
 				}
 				lab.Each(func(s *sidebyside.Side) {
 					want := want
-					if c.safer && s == lab.Ours {
+					if c.stricter && s == lab.Waypoint {
 						want = "closed"
 					}
-					if got := ask(t, s, c.says); got != want {
+					if got := sendFirstBytes(t, s, c.firstBytes); got != want {
 						t.Errorf("%s, %s, %s: %s, want %s", s.Name, action, c.title, got, want)
 					}
 				})
@@ -101,8 +101,8 @@ func TestServerNamesBesideEnvoy(t *testing.T) {
 					s.Stop() // it writes every ten seconds, and at its end
 				}
 				var want []string
-				for _, c := range cases {
-					want = append(want, c.logged)
+				for _, c := range sniCases {
+					want = append(want, c.loggedName)
 				}
 				var b []byte
 				for range 100 { // ours writes every second
@@ -121,14 +121,14 @@ func TestServerNamesBesideEnvoy(t *testing.T) {
 }
 
 // ask opens a tunnel, says something in two pieces, and tells whether the pod heard it.
-func ask(t *testing.T, s *sidebyside.Side, says string) string {
+func sendFirstBytes(t *testing.T, s *sidebyside.Side, firstBytes string) string {
 	t.Helper()
 	c, err := s.Client().Tunnel(sidebyside.Authority)
 	if err != nil { // reset so soon after the 200 that it was not seen
 		return "closed"
 	}
 	defer func() { _ = c.Close() }()
-	for _, part := range []string{says[:10], says[10:]} {
+	for _, part := range []string{firstBytes[:10], firstBytes[10:]} {
 		if _, err := io.WriteString(c, part); err != nil {
 			break
 		}
@@ -142,7 +142,7 @@ func ask(t *testing.T, s *sidebyside.Side, says string) string {
 }
 
 // configure adds what istiod sends for a TLS port with a policy by connection.sni, and a log.
-func configure(s *sidebyside.Side, r *testmesh.Resources, action string) {
+func configureSNIPolicy(s *sidebyside.Side, r *testmesh.Resources, action string) {
 	r.EachObject(func(o map[string]any) {
 		switch {
 		case o["name"] == "main_internal" && o["listener_filters"] != nil:

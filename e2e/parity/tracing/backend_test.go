@@ -14,19 +14,19 @@ import (
 )
 
 // serve is the backend, which speaks what the client speaks. The path says what it answers.
-func (s *seen) serve(c *sidebyside.Conn) {
+func (s *recorder) serveBackend(c *sidebyside.Conn) {
 	if first, err := c.Peek(3); err == nil && string(first) == "PRI" {
 		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
 		return
 	}
 	c.ServeHTTP1(func(r *http.Request) bool {
-		s.request(r)
+		s.recordRequest(r)
 		status, headers := "200 OK", ""
-		if told, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
-			status = told + " Told"
+		if code, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
+			status = code + " Told"
 		}
-		if told, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
-			headers = "content-type: application/grpc\r\ngrpc-status: " + told + "\r\ngrpc-message: so it is\r\n"
+		if code, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
+			headers = "content-type: application/grpc\r\ngrpc-status: " + code + "\r\ngrpc-message: so it is\r\n"
 		}
 		if r.URL.Path == "/hang-up" {
 			return false
@@ -37,15 +37,15 @@ func (s *seen) serve(c *sidebyside.Conn) {
 }
 
 // ServeHTTP is the same in HTTP/2, where the status of gRPC comes in trailers.
-func (s *seen) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.request(r)
-	if told, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
+func (s *recorder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.recordRequest(r)
+	if code, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
 		w.Header().Set("Content-Type", "application/grpc")
-		w.Header().Set(http.TrailerPrefix+"Grpc-Status", told)
+		w.Header().Set(http.TrailerPrefix+"Grpc-Status", code)
 		w.Header().Set(http.TrailerPrefix+"Grpc-Message", "so it is")
 	}
-	if told, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
-		if status, err := strconv.Atoi(told); err == nil {
+	if code, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
+		if status, err := strconv.Atoi(code); err == nil {
 			w.WriteHeader(status)
 		}
 	}

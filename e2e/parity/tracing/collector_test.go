@@ -29,17 +29,17 @@ import (
 var _ = gzip.Name // its import lets the collector read what is compressed
 
 // connected is an event of the requests for which a connection was made: which these are is chance.
-const connected = "connect"
+const connectEvent = "connect"
 
 // span is what a collector was told, in whatever protocol. Its facts are what the two sides must agree on.
 type span struct {
-	trace, id, parent string
-	facts             map[string]string // name, kind, status, service, resource attributes
-	tags              map[string]string
+	traceID, id, parentID string
+	properties            map[string]string // name, kind, status, service, resource attributes
+	tags                  map[string]string
 }
 
 // collect starts the three collectors of a side, and says where they are by the cluster's name.
-func collect(t *testing.T, s *sidebyside.Side, to *seen) map[string]net.Addr {
+func startCollectors(t *testing.T, s *sidebyside.Side, rec *recorder) map[string]net.Addr {
 	t.Helper()
 	web, rpc := s.Listen(), s.Listen()
 	mux := http.NewServeMux()
@@ -49,9 +49,9 @@ func collect(t *testing.T, s *sidebyside.Side, to *seen) map[string]net.Addr {
 			t.Errorf("%s sends what is no Zipkin JSON: %v", s.Name, err)
 		}
 		for i := range list {
-			n := list[i].neutral()
-			n.facts["sent to"] = r.Host + r.URL.String()
-			to.span(n)
+			n := list[i].toSpan()
+			n.properties["sent to"] = r.Host + r.URL.String()
+			rec.recordSpan(n)
 		}
 		w.WriteHeader(http.StatusAccepted)
 	})
@@ -64,15 +64,15 @@ func collect(t *testing.T, s *sidebyside.Side, to *seen) map[string]net.Addr {
 		if err != nil {
 			t.Errorf("%s sends what is no OTLP: %v", s.Name, err)
 		}
-		otlp(m, to, r.Host+r.URL.String())
+		recordOTLPSpans(m, rec, r.Host+r.URL.String())
 		w.Header().Set("Content-Type", "application/x-protobuf")
 	})
-	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) { to.asked(r.Header.Get(caseHeader), r.Header) })
+	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) { rec.recordCheck(r.Header.Get(caseHeader), r.Header) })
 	server := &http.Server{Handler: mux} //nolint:gosec // of this test, on loopback
 	go func() { _ = server.Serve(web) }()
 	g := grpc.NewServer()
-	coltracepb.RegisterTraceServiceServer(g, &traceService{to: to})
-	authv3.RegisterAuthorizationServer(g, &authorization{to: to})
+	coltracepb.RegisterTraceServiceServer(g, &traceService{recorder: rec})
+	authv3.RegisterAuthorizationServer(g, &authzServer{recorder: rec})
 	go func() { _ = g.Serve(rpc) }()
 	t.Cleanup(func() {
 		_ = server.Close()
@@ -83,23 +83,23 @@ func collect(t *testing.T, s *sidebyside.Side, to *seen) map[string]net.Addr {
 
 type traceService struct {
 	coltracepb.UnimplementedTraceServiceServer
-	to *seen
+	recorder *recorder
 }
 
 func (s *traceService) Export(_ context.Context, m *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
-	otlp(m, s.to, "gRPC")
+	recordOTLPSpans(m, s.recorder, "gRPC")
 	return &coltracepb.ExportTraceServiceResponse{}, nil
 }
 
 // authorization allows all that it is asked about.
-type authorization struct {
+type authzServer struct {
 	authv3.UnimplementedAuthorizationServer
-	to *seen
+	recorder *recorder
 }
 
-func (a *authorization) Check(ctx context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
+func (a *authzServer) Check(ctx context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
-	a.to.asked(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
+	a.recorder.recordCheck(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
 	return &authv3.CheckResponse{Status: &rpcstatus.Status{}}, nil
 }
 
@@ -113,56 +113,56 @@ type zipkinSpan struct {
 	Tags                              map[string]string
 }
 
-func (z *zipkinSpan) neutral() *span {
+func (z *zipkinSpan) toSpan() *span {
 	f := map[string]string{
 		"name": z.Name, "kind": z.Kind, "service": z.LocalEndpoint.ServiceName, "address": z.LocalEndpoint.IPv4, "shared": fmt.Sprint(z.Shared),
 		"has times": fmt.Sprint(z.Timestamp > 0 && z.Duration > 0),
 	}
 	for _, a := range z.Annotations {
-		if name, _, _ := strings.Cut(a.Value, " "); name != connected { // ours have a duration behind it
+		if name, _, _ := strings.Cut(a.Value, " "); name != connectEvent { // ours have a duration behind it
 			f["annotation "+name] = "yes"
 		}
 	}
 	return &span{z.TraceID, z.ID, z.ParentID, f, z.Tags}
 }
 
-func otlp(m *coltracepb.ExportTraceServiceRequest, to *seen, where string) {
+func recordOTLPSpans(m *coltracepb.ExportTraceServiceRequest, rec *recorder, destination string) {
 	for _, r := range m.GetResourceSpans() {
 		for _, scope := range r.GetScopeSpans() {
 			for _, s := range scope.GetSpans() {
-				n := otlpSpan(s)
-				n.facts["sent to"] = where
+				n := spanFromOTLP(s)
+				n.properties["sent to"] = destination
 				for _, a := range r.GetResource().GetAttributes() {
-					n.facts["resource "+a.GetKey()] = text(a.GetValue())
+					n.properties["resource "+a.GetKey()] = formatAnyValue(a.GetValue())
 				}
-				n.facts["scope"] = scope.GetScope().GetName()
-				to.span(n)
+				n.properties["scope"] = scope.GetScope().GetName()
+				rec.recordSpan(n)
 			}
 		}
 	}
 }
 
-func otlpSpan(s *tracepb.Span) *span {
-	n := &span{trace: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()), parent: hex.EncodeToString(s.GetParentSpanId()),
+func spanFromOTLP(s *tracepb.Span) *span {
+	n := &span{traceID: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()), parentID: hex.EncodeToString(s.GetParentSpanId()),
 		tags: map[string]string{}}
-	n.facts = map[string]string{
+	n.properties = map[string]string{
 		"name": s.GetName(), "kind": strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_"), "tracestate": s.GetTraceState(),
 		"status":    strings.TrimPrefix(s.GetStatus().GetCode().String(), "STATUS_CODE_") + " " + s.GetStatus().GetMessage(),
 		"has times": fmt.Sprint(s.GetStartTimeUnixNano() > 0 && s.GetEndTimeUnixNano() > s.GetStartTimeUnixNano()),
 	}
 	for _, e := range s.GetEvents() {
-		if e.GetName() != connected {
-			n.facts["event "+e.GetName()] = "yes"
+		if e.GetName() != connectEvent {
+			n.properties["event "+e.GetName()] = "yes"
 		}
 	}
 	for _, a := range s.GetAttributes() {
-		n.tags[a.GetKey()] = text(a.GetValue())
+		n.tags[a.GetKey()] = formatAnyValue(a.GetValue())
 	}
 	return n
 }
 
 // text is a value, with its type where that is none of text.
-func text(v *commonpb.AnyValue) string {
+func formatAnyValue(v *commonpb.AnyValue) string {
 	if s, ok := v.GetValue().(*commonpb.AnyValue_StringValue); ok {
 		return s.StringValue
 	}

@@ -21,25 +21,25 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
-var list = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+var printDifferences = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
 
 // request is one of testdata/requests.txt.
-type request struct {
+type requestCase struct {
 	name, method, path string
 	headers            [][2]string
 }
 
-func requests(t *testing.T) []request {
+func readRequests(t *testing.T) []requestCase {
 	t.Helper()
 	f, err := os.Open("testdata/requests.txt")
 	testutil.NoError(t, err)
 	defer func() { _ = f.Close() }() // read only
-	var all []request
+	var all []requestCase
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		line := lines.Text()
 		if head, ok := strings.CutPrefix(line, "== "); ok {
 			words := strings.Fields(head)
-			r := request{name: words[0], method: "GET", path: "/"}
+			r := requestCase{name: words[0], method: "GET", path: "/"}
 			if n := len(words); n > 1 {
 				r.path = words[n-1]
 			}
@@ -58,57 +58,57 @@ func requests(t *testing.T) []request {
 }
 
 // Every request under every config: the backend gets the same headers, and the collector the same spans.
-func TestSameTracesAsEnvoy(t *testing.T) {
-	configs, requests := configs(t), requests(t)
-	lab, all := start(t, configs)
-	answers := map[*sidebyside.Side]map[string]http.Header{lab.Envoy: {}, lab.Ours: {}}
-	lab.Both(func(s *sidebyside.Side) { send(t, s, configs, requests, answers[s]) })
+func TestTracesMatchEnvoy(t *testing.T) {
+	configs, requests := readConfigs(t), readRequests(t)
+	lab, all := startLab(t, configs)
+	responses := map[*sidebyside.Side]map[string]http.Header{lab.Envoy: {}, lab.Waypoint: {}}
+	lab.EachParallel(func(s *sidebyside.Side) { sendAllRequests(t, s, configs, requests, responses[s]) })
 	var known *sidebyside.Differences
 	var found [][4]string
 	for end := time.Now().Add(10 * time.Second); ; { // a proxy that is held up sends its last spans after a pause
-		rest(all)
+		awaitSpansSettled(all)
 		known = sidebyside.ReadDifferences(t, "testdata/differences.txt")
-		found = differences(lab, all, answers, configs, requests, known)
+		found = unexpectedDifferences(lab, all, responses, configs, requests, known)
 		if !slices.ContainsFunc(found, func(d [4]string) bool { return d[1] == "spans" }) || time.Now().After(end) {
 			break
 		}
 	}
 	for _, d := range found {
-		if *list {
+		if *printDifferences {
 			fmt.Println(strings.Join(d[:], " | "))
 		} else {
 			t.Errorf("%s: %s: Envoy has %s, we %s", d[0], d[1], d[2], d[3])
 		}
 	}
-	known.AllSeen(t)
-	if n := all[lab.Envoy].count(); n < len(configs)*len(requests)/2 {
+	known.CheckAllSeen(t)
+	if n := all[lab.Envoy].spanCount(); n < len(configs)*len(requests)/2 {
 		t.Errorf("Envoy made only %d spans for %d requests: the comparison says little", n, len(configs)*len(requests))
 	}
 }
 
 // differences are those that are not known: the request, what differs, Envoy's value and ours.
-func differences(lab *sidebyside.Lab, all map[*sidebyside.Side]*seen, answers map[*sidebyside.Side]map[string]http.Header, configs []config, requests []request,
+func unexpectedDifferences(lab *sidebyside.Lab, all map[*sidebyside.Side]*recorder, responses map[*sidebyside.Side]map[string]http.Header, configs []tracingConfig, requests []requestCase,
 	known *sidebyside.Differences,
 ) (found [][4]string) {
 	for _, c := range configs {
 		for _, r := range requests {
-			if byChance(c, r) {
+			if isSampledRandomly(c, r) {
 				continue
 			}
 			name := c.name + "/" + r.name
-			theirs := view(lab.Envoy, all[lab.Envoy], name, &r, answers[lab.Envoy][name])
-			ours := view(lab.Ours, all[lab.Ours], name, &r, answers[lab.Ours][name])
-			onlyIn := func(v, other map[string]string, what string) bool { // of a span that the other side has not made: its number tells
-				span := regexp.MustCompile(`^span (\d+ )?`).FindString(what)
+			envoyValues := observedValues(lab.Envoy, all[lab.Envoy], name, &r, responses[lab.Envoy][name])
+			waypointValues := observedValues(lab.Waypoint, all[lab.Waypoint], name, &r, responses[lab.Waypoint][name])
+			onlyIn := func(v, other map[string]string, key string) bool { // of a span that the other side has not made: its number tells
+				span := regexp.MustCompile(`^span (\d+ )?`).FindString(key)
 				return span != "" && other[span+"kind"] == "" && v[span+"kind"] != ""
 			}
-			for _, what := range slices.Sorted(maps.Keys(union(theirs, ours))) {
-				if onlyIn(theirs, ours, what) || onlyIn(ours, theirs, what) {
+			for _, key := range slices.Sorted(maps.Keys(union(envoyValues, waypointValues))) {
+				if onlyIn(envoyValues, waypointValues, key) || onlyIn(waypointValues, envoyValues, key) {
 					continue
 				}
-				a, b := cmp.Or(theirs[what], "-"), cmp.Or(ours[what], "-")
-				if a != b && !known.Has(name, what, a, b) {
-					found = append(found, [4]string{name, what, a, b})
+				a, b := cmp.Or(envoyValues[key], "-"), cmp.Or(waypointValues[key], "-")
+				if a != b && !known.Has(name, key, a, b) {
+					found = append(found, [4]string{name, key, a, b})
 				}
 			}
 		}
@@ -117,20 +117,20 @@ func differences(lab *sidebyside.Lab, all map[*sidebyside.Side]*seen, answers ma
 }
 
 // someAtRandom tells whether the config has a few requests in a thousand sampled.
-func someAtRandom(c config) bool { return strings.Contains(c.name, "-random-0.") }
+func hasLowRandomSampling(c tracingConfig) bool { return strings.Contains(c.name, "-random-0.") }
 
 // byChance tells whether each side throws dice of its own: the request id decides, and here the proxy makes it.
-func byChance(c config, r request) bool {
-	return someAtRandom(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
+func isSampledRandomly(c tracingConfig, r requestCase) bool {
+	return hasLowRandomSampling(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
 }
 
 // send sends all requests to a side, those of a config on one connection.
-func send(t *testing.T, s *sidebyside.Side, configs []config, requests []request, answers map[string]http.Header) {
+func sendAllRequests(t *testing.T, s *sidebyside.Side, configs []tracingConfig, requests []requestCase, responses map[string]http.Header) {
 	c := s.Client()
 	for i, cfg := range configs {
-		client := c.HTTP(authority(i), cfg.http2)
+		client := c.HTTP(serviceAuthority(i), cfg.http2)
 		for _, r := range requests {
-			if byChance(cfg, r) {
+			if isSampledRandomly(cfg, r) {
 				continue
 			}
 			req, err := http.NewRequest(r.method, "http://helloworld:8080"+r.path, nil)
@@ -141,16 +141,16 @@ func send(t *testing.T, s *sidebyside.Side, configs []config, requests []request
 			name := cfg.name + "/" + r.name
 			req.Header.Set(caseHeader, name)
 			req.Header.Set("User-Agent", "") // none
-			if someAtRandom(cfg) {
+			if hasLowRandomSampling(cfg) {
 				req.Header.Set("X-Request-Id", "0000ffff-1111-4222-8333-444455556666") // 5535 of 10,000, rather than chance
 			}
-			said := map[string]bool{}
+			overridden := map[string]bool{}
 			for _, h := range r.headers {
-				if !said[h[0]] {
+				if !overridden[h[0]] {
 					req.Header.Del(h[0])
 				}
 				req.Header.Add(h[0], h[1])
-				said[h[0]] = true
+				overridden[h[0]] = true
 			}
 			resp, err := client.Do(req)
 			if err != nil {
@@ -160,40 +160,40 @@ func send(t *testing.T, s *sidebyside.Side, configs []config, requests []request
 			_, _ = io.Copy(io.Discard, resp.Body) // the status counts
 			_ = resp.Body.Close()
 			resp.Header.Set(":status", resp.Status)
-			answers[name] = resp.Header
+			responses[name] = resp.Header
 		}
 	}
 }
 
 // view is all that a request has led to, a value by name: the headers that the backend got, those that the client got, the spans.
-func view(s *sidebyside.Side, all *seen, name string, r *request, answer http.Header) map[string]string {
+func observedValues(s *sidebyside.Side, all *recorder, name string, r *requestCase, response http.Header) map[string]string {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	out := map[string]string{"to the backend, times": fmt.Sprint(all.times[name])}
+	out := map[string]string{"to the backend, times": fmt.Sprint(all.requestCounts[name])}
 	for h, v := range all.requests[name] {
 		out["to the backend "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
-	for h, v := range all.requests[name+mirrored] {
+	for h, v := range all.requests[name+mirroredSuffix] {
 		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
-	for h, v := range all.questions[name] {
+	for h, v := range all.checkHeaders[name] {
 		out["to the authorizer "+strings.ToLower(h)] = strings.Join(v, ", ")
 	}
-	for h, v := range answer {
+	for h, v := range response {
 		if h != "Date" && h != "X-Envoy-Upstream-Service-Time" {
 			out["to the client "+strings.ToLower(h)] = strings.Join(v, ", ")
 		}
 	}
 	spans := all.spans[name]
 	out["spans"] = fmt.Sprint(len(spans))
-	slices.SortStableFunc(spans, func(a, b *span) int { return -cmp.Compare(a.facts["kind"], b.facts["kind"]) }) // SERVER before CLIENT
+	slices.SortStableFunc(spans, func(a, b *span) int { return -cmp.Compare(a.properties["kind"], b.properties["kind"]) }) // SERVER before CLIENT
 	for i, n := range spans {
 		at := "span "
 		if i > 0 {
 			at = fmt.Sprintf("span %d ", i+1)
 		}
-		out[at+"trace"], out[at+"id"], out[at+"parent"] = n.trace, n.id, n.parent
-		for k, v := range n.facts {
+		out[at+"trace"], out[at+"id"], out[at+"parent"] = n.traceID, n.id, n.parentID
+		for k, v := range n.properties {
 			out[at+k] = v
 		}
 		for k, v := range n.tags {
@@ -204,9 +204,9 @@ func view(s *sidebyside.Side, all *seen, name string, r *request, answer http.He
 	for _, h := range r.headers {
 		given += " " + h[1]
 	}
-	ids := named(out, given)
+	ids := idPlaceholders(out, given)
 	for k, v := range out {
-		out[k] = s.Neutral(uuid.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+		out[k] = s.Normalize(uuidPattern.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
 			if strings.Contains(given, id) {
 				return id
 			}
@@ -217,18 +217,18 @@ func view(s *sidebyside.Side, all *seen, name string, r *request, answer http.He
 }
 
 var (
-	uuid  = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`)
-	hexID = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
+	uuidPattern  = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`)
+	hexIDPattern = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
 )
 
 // named makes names of the ids that a proxy has made up, so that two proxies' can be compared: which is which, and how long it is.
-func named(values map[string]string, given string) *strings.Replacer {
+func idPlaceholders(values map[string]string, given string) *strings.Replacer {
 	var pairs []string
 	done := map[string]bool{}
-	name := func(id, as string) {
-		if id != "" && !done[id] && !strings.Contains(given, id) && hexID.MatchString(id) {
+	name := func(id, label string) {
+		if id != "" && !done[id] && !strings.Contains(given, id) && hexIDPattern.MatchString(id) {
 			done[id] = true
-			pairs = append(pairs, id, fmt.Sprintf("<%s of %d>", as, len(id)))
+			pairs = append(pairs, id, fmt.Sprintf("<%s of %d>", label, len(id)))
 		}
 	}
 	parent := strings.Split(values["to the backend traceparent"]+"---", "-")
@@ -242,7 +242,7 @@ func named(values map[string]string, given string) *strings.Replacer {
 	name(values["span 2 id"], "second span")
 	name(values["span parent"], "parent")
 	for _, k := range slices.Sorted(maps.Keys(values)) {
-		for _, id := range hexID.FindAllString(values[k], -1) {
+		for _, id := range hexIDPattern.FindAllString(values[k], -1) {
 			name(id, "id")
 		}
 	}

@@ -30,7 +30,7 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 type object = map[string]any
 
 // config is a tracing block, on a service of its own: they share two proxies.
-type config struct {
+type tracingConfig struct {
 	name    string
 	tracing object
 	// requestID is the config of request_id_extension; nil: istiod's usual one.
@@ -44,7 +44,7 @@ type config struct {
 }
 
 // configs reads testdata/configs.json: an object of HttpConnectionManagers' tracing and request_id_extension.
-func configs(t *testing.T) []config {
+func readConfigs(t *testing.T) []tracingConfig {
 	t.Helper()
 	text, err := os.ReadFile("testdata/configs.json")
 	testutil.NoError(t, err)
@@ -57,15 +57,15 @@ func configs(t *testing.T) []config {
 		HTTP2     bool   `json:"http2"`
 	}
 	testutil.NoError(t, json.Unmarshal(text, &all))
-	var list []config
+	var list []tracingConfig
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		list = append(list, config{name, all[name].Tracing, all[name].RequestID, all[name].Filters, all[name].HCM, all[name].HTTP2})
+		list = append(list, tracingConfig{name, all[name].Tracing, all[name].RequestID, all[name].Filters, all[name].HCM, all[name].HTTP2})
 	}
 	return list
 }
 
 // authority is the service of the i-th config.
-func authority(i int) string { return fmt.Sprintf("10.96.1.%d:8080", i+1) }
+func serviceAuthority(i int) string { return fmt.Sprintf("10.96.1.%d:8080", i+1) }
 
 // The names are istiod's.
 const (
@@ -85,43 +85,43 @@ func withHTTP2(cluster object) object {
 }
 
 // addServices makes a filter chain for each config out of the one that there is, and clusters for the collectors.
-func addServices(r *testmesh.Resources, list []config, collectors map[string]net.Addr) {
+func addServices(r *testmesh.Resources, list []tracingConfig, collectors map[string]net.Addr) {
 	for _, l := range r.Listeners {
 		if l["name"] != "main_internal" {
 			continue
 		}
 		chains := l["filter_chains"].([]any)
-		ranges := at(l, "filter_chain_matcher", "matcher_tree", "custom_match", "typed_config")
+		ranges := nestedObject(l, "filter_chain_matcher", "matcher_tree", "custom_match", "typed_config")
 		match := ranges["range_matchers"].([]any)
 		for i, c := range list {
-			chain := clone(chains[0].(object))
+			chain := deepCopy(chains[0].(object))
 			chain["name"] = c.name
-			hcm := at(chain["filters"].([]any)[0].(object), "typed_config")
+			hcm := nestedObject(chain["filters"].([]any)[0].(object), "typed_config")
 			hcm["tracing"] = c.tracing
 			if c.requestID != nil {
-				at(hcm, "request_id_extension")["typed_config"] = c.requestID
+				nestedObject(hcm, "request_id_extension")["typed_config"] = c.requestID
 			}
 			maps.Copy(hcm, c.hcm)
 			if c.http2 {
-				host := at(hcm, "route_config")["virtual_hosts"].([]any)[0].(object)
-				at(host["routes"].([]any)[0].(object), "route")["cluster"] = http2Cluster
+				host := nestedObject(hcm, "route_config")["virtual_hosts"].([]any)[0].(object)
+				nestedObject(host["routes"].([]any)[0].(object), "route")["cluster"] = http2Cluster
 			}
 			hcm["http_filters"] = append(slices.Clone(c.filters), hcm["http_filters"].([]any)...)
 			chains = append(chains, chain)
-			m := clone(match[0].(object))
-			address := at(m["ranges"].([]any)[0].(object))
-			address["address_prefix"], _, _ = strings.Cut(authority(i), ":")
-			action := at(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
-			action["name"], at(action, "typed_config")["value"] = c.name, c.name
+			m := deepCopy(match[0].(object))
+			address := nestedObject(m["ranges"].([]any)[0].(object))
+			address["address_prefix"], _, _ = strings.Cut(serviceAuthority(i), ":")
+			action := nestedObject(m, "on_match", "matcher", "matcher_tree", "exact_match_map", "map", "8080", "action")
+			action["name"], nestedObject(action, "typed_config")["value"] = c.name, c.name
 			match = append(match, m)
 		}
 		l["filter_chains"], ranges["range_matchers"] = chains, match
 	}
 	for _, c := range r.Clusters {
 		if c["name"] == httpCluster {
-			two := withHTTP2(clone(c))
-			two["name"] = http2Cluster
-			r.Clusters = append(r.Clusters, two)
+			http2Copy := withHTTP2(deepCopy(c))
+			http2Copy["name"] = http2Cluster
+			r.Clusters = append(r.Clusters, http2Copy)
 		}
 	}
 	for _, c := range r.Clusters { // values of every type, for tags
@@ -145,14 +145,14 @@ func addServices(r *testmesh.Resources, list []config, collectors map[string]net
 	}
 }
 
-func at(o object, path ...string) object {
+func nestedObject(o object, path ...string) object {
 	for _, p := range path {
 		o = o[p].(object)
 	}
 	return o
 }
 
-func clone(o object) object {
+func deepCopy(o object) object {
 	b, err := json.Marshal(o)
 	if err != nil {
 		panic(err) // it came from JSON
@@ -168,36 +168,36 @@ func clone(o object) object {
 const caseHeader = "x-case"
 
 // mirrored is behind the name of a request that is a copy of another.
-const mirrored = " mirrored"
+const mirroredSuffix = " mirrored"
 
 // seen is what one side's backend and collector got.
-type seen struct {
-	mu        sync.Mutex
-	requests  map[string]http.Header
-	times     map[string]int
-	questions map[string]http.Header
-	spans     map[string][]*span
+type recorder struct {
+	mu            sync.Mutex
+	requests      map[string]http.Header
+	requestCounts map[string]int
+	checkHeaders  map[string]http.Header
+	spans         map[string][]*span
 }
 
-func (s *seen) request(r *http.Request) {
+func (s *recorder) recordRequest(r *http.Request) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := r.Header.Get(caseHeader)
 	if strings.Contains(r.Host, "-shadow") {
-		name += mirrored
+		name += mirroredSuffix
 	}
 	s.requests[name] = r.Header
-	s.times[name]++
+	s.requestCounts[name]++
 }
 
 // asked is what the service that decides was told about a request.
-func (s *seen) asked(name string, h http.Header) {
+func (s *recorder) recordCheck(name string, h http.Header) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.questions[name] = h
+	s.checkHeaders[name] = h
 }
 
-func (s *seen) span(n *span) {
+func (s *recorder) recordSpan(n *span) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := n.tags["case"]
@@ -205,7 +205,7 @@ func (s *seen) span(n *span) {
 }
 
 // count is the number of spans.
-func (s *seen) count() (n int) {
+func (s *recorder) spanCount() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, list := range s.spans {
@@ -215,15 +215,15 @@ func (s *seen) count() (n int) {
 }
 
 // start runs both proxies with collectors and backends.
-func start(t *testing.T, list []config) (*sidebyside.Lab, map[*sidebyside.Side]*seen) {
+func startLab(t *testing.T, list []tracingConfig) (*sidebyside.Lab, map[*sidebyside.Side]*recorder) {
 	t.Helper()
-	all := map[*sidebyside.Side]*seen{}
+	all := map[*sidebyside.Side]*recorder{}
 	var mu sync.Mutex
-	of := func(s *sidebyside.Side) *seen {
+	recorderFor := func(s *sidebyside.Side) *recorder {
 		mu.Lock()
 		defer mu.Unlock()
 		if all[s] == nil {
-			all[s] = &seen{requests: map[string]http.Header{}, questions: map[string]http.Header{}, times: map[string]int{}, spans: map[string][]*span{}}
+			all[s] = &recorder{requests: map[string]http.Header{}, checkHeaders: map[string]http.Header{}, requestCounts: map[string]int{}, spans: map[string][]*span{}}
 		}
 		return all[s]
 	}
@@ -232,17 +232,19 @@ func start(t *testing.T, list []config) (*sidebyside.Lab, map[*sidebyside.Side]*
 	lab := sidebyside.Start(t, sidebyside.Options{
 		Runtime: object{"tracing.zipkin.flush_interval_ms": 200, "tracing.zipkin.min_flush_spans": 20,
 			"tracing.opentelemetry.flush_interval_ms": 200, "tracing.opentelemetry.min_flush_spans": 20},
-		Edit:  func(s *sidebyside.Side, r *testmesh.Resources) { addServices(r, list, collect(t, s, of(s))) },
-		Serve: func(s *sidebyside.Side, c *sidebyside.Conn) { of(s).serve(c) },
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+			addServices(r, list, startCollectors(t, s, recorderFor(s)))
+		},
+		Serve: func(s *sidebyside.Side, c *sidebyside.Conn) { recorderFor(s).serveBackend(c) },
 	})
 	return lab, all
 }
 
 // rest waits until no more spans come: both proxies send at least once a second.
-func rest(all map[*sidebyside.Side]*seen) {
+func awaitSpansSettled(all map[*sidebyside.Side]*recorder) {
 	count := func() (n int) {
 		for _, s := range all {
-			n += s.count()
+			n += s.spanCount()
 		}
 		return n
 	}

@@ -28,17 +28,17 @@ func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
-const plugin = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
+const rustPluginPath = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
 
 // configure adds a plugin before the router.
-func configure(t testing.TB, r *testmesh.Resources, service, health, module string) {
+func configurePlugin(t testing.TB, r *testmesh.Resources, service, health, module string) {
 	t.Helper()
 	module, err := filepath.Abs(module)
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.Clusters = append(r.Clusters, sidebyside.Cluster("service", service, false), sidebyside.Cluster("health", health, true))
-	hcm := sidebyside.Manager(r)
+	r.Clusters = append(r.Clusters, sidebyside.StaticCluster("service", service, false), sidebyside.StaticCluster("health", health, true))
+	hcm := sidebyside.ConnectionManager(r)
 	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
 	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "plugin", "typed_config": object{
 		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
@@ -51,7 +51,7 @@ func configure(t testing.TB, r *testmesh.Resources, service, health, module stri
 }
 
 // service is what plugins call.
-func service(w http.ResponseWriter, r *http.Request) {
+func serveCallout(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Path == "/deny" {
 		w.Header().Set("X-Why", "because")
 		http.Error(w, "no", http.StatusForbidden)
@@ -64,7 +64,7 @@ func service(w http.ResponseWriter, r *http.Request) {
 }
 
 // goPlugin compiles testdata/go.
-func goPlugin(t *testing.T) string {
+func buildGoPlugin(t *testing.T) string {
 	t.Helper()
 	out := filepath.Join(t.TempDir(), "plugin.wasm")
 	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
@@ -77,24 +77,24 @@ func goPlugin(t *testing.T) string {
 
 func TestSameAsEnvoy(t *testing.T) {
 	var requests map[string][]string
-	sidebyside.Read(t, "testdata/requests.yaml", &requests)
+	sidebyside.ReadYAML(t, "testdata/requests.yaml", &requests)
 	for _, language := range []string{"rust", "go"} {
 		t.Run(language, func(t *testing.T) {
-			module := plugin
+			module := rustPluginPath
 			if language == "go" {
-				module = goPlugin(t)
+				module = buildGoPlugin(t)
 			}
 			lab := sidebyside.Start(t, sidebyside.Options{
 				Serve: sidebyside.Echo,
 				Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 					l := s.Listen()
-					go func() { _ = http.Serve(l, http.HandlerFunc(service)) }() //nolint:gosec // ends with the listener
+					go func() { _ = http.Serve(l, http.HandlerFunc(serveCallout)) }() //nolint:gosec // ends with the listener
 					h := s.Listen()
-					calls, state := grpc.NewServer(), health.NewServer()
+					grpcServer, state := grpc.NewServer(), health.NewServer()
 					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
-					healthv1.RegisterHealthServer(calls, state)
-					go func() { _ = calls.Serve(h) }() // likewise
-					configure(t, r, l.Addr().String(), h.Addr().String(), module)
+					healthv1.RegisterHealthServer(grpcServer, state)
+					go func() { _ = grpcServer.Serve(h) }() // likewise
+					configurePlugin(t, r, l.Addr().String(), h.Addr().String(), module)
 				},
 			})
 			got := map[*sidebyside.Side][]sidebyside.Outcome{}
@@ -102,7 +102,7 @@ func TestSameAsEnvoy(t *testing.T) {
 				for v, http2 := range []bool{false, true} {
 					client := s.Client().HTTP(sidebyside.Authority, http2)
 					for _, r := range requests[language] {
-						got[s] = append(got[s], sidebyside.Outcome{Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r), Values: sidebyside.Ask(client, sidebyside.Authority, r)})
+						got[s] = append(got[s], sidebyside.Outcome{Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r), Values: sidebyside.SendRequest(client, sidebyside.Authority, r)})
 					}
 				}
 			})

@@ -12,7 +12,7 @@ import (
 )
 
 func checkCommand() *cobra.Command {
-	var q question
+	var q checkRun
 	c := &cobra.Command{
 		Use:   "check -f <files> [--source …] [--method …] [--path …]",
 		Short: "Check whether policies allow a request",
@@ -39,53 +39,53 @@ the input is not enough to decide.`,
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz check -f - --for Service/shop/cart --port 80 --path /`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.also(args)
-			versions, err := q.versions(cmd)
+			q.addFileArgs(args)
+			versions, err := q.loadVariants(cmd)
 			if err == nil {
-				err = q.misspelt()
+				err = q.checkExcludesMatched()
 			}
 			if err != nil {
 				return err
 			}
 			if len(versions) > 1 {
-				return q.each(cmd, versions)
+				return q.checkVariants(cmd, versions)
 			}
 			q.set = versions[0].Set
-			r, all, err := q.answer(cmd)
+			r, all, err := q.evaluate(cmd)
 			if err != nil {
 				return err
 			}
-			r.Notes = append(r.Notes, notCounted(all)...)
-			return r.finish(cmd, q.output, writeCheck)
+			r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
+			return r.printAndExit(cmd, q.output, writeCheck)
 		},
 	}
-	q.flags(c)
+	q.register(c)
 	return c
 }
 
 // each answers by itself for each version of the input's objects, or once if the answer is the same with all. The exit code is theirs if it is one.
-func (q *question) each(cmd *cobra.Command, versions []manifest.Version) error {
-	results, errs := make([]*result, len(versions)), make([]error, len(versions))
-	said := map[string]bool{}
+func (q *checkRun) checkVariants(cmd *cobra.Command, versions []manifest.Variant) error {
+	results, errs := make([]*checkResult, len(versions)), make([]error, len(versions))
+	outcomes := map[string]bool{}
 	for i, v := range versions {
-		as := *q
-		as.set = v.Set
-		r, all, err := as.answer(cmd)
+		variantRun := *q
+		variantRun.set = v.Set
+		r, all, err := variantRun.evaluate(cmd)
 		if errs[i] = err; err != nil {
-			said[err.Error()] = true
+			outcomes[err.Error()] = true
 			continue
 		}
-		r.Notes = append(r.Notes, notCounted(all)...)
+		r.Notes = append(r.Notes, unappliedPolicyNotes(all)...)
 		results[i] = r
-		said[r.Verdict+" "+r.Because+fmt.Sprint(r.Policy)] = true
+		outcomes[r.Decision+" "+r.Reason+fmt.Sprint(r.Policy)] = true
 	}
-	if len(said) == 1 {
+	if len(outcomes) == 1 {
 		if errs[0] != nil {
 			return errs[0]
 		}
 		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d overlays or environments, and "+
 			"the decision is the same for all of them", len(versions)))
-		return results[0].finish(cmd, q.output, writeCheck)
+		return results[0].printAndExit(cmd, q.output, writeCheck)
 	}
 	if q.output == "json" {
 		return errors.New("the decision differs between the input's overlays or environments; -o json requires you " +
@@ -93,16 +93,16 @@ func (q *question) each(cmd *cobra.Command, versions []manifest.Version) error {
 	}
 	codes := map[int]bool{}
 	for i, v := range versions {
-		fmt.Fprintf(cmd.OutOrStdout(), "with %s:\n", v.Folder)
+		fmt.Fprintf(cmd.OutOrStdout(), "with %s:\n", v.Dir)
 		if errs[i] != nil {
 			fmt.Fprintf(cmd.OutOrStdout(), "error: %v\n", errs[i])
 			codes[exitError] = true
 			continue
 		}
-		var ended exit
-		switch err := results[i].finish(cmd, q.output, writeCheck); {
-		case errors.As(err, &ended):
-			codes[ended.ExitCode()] = true
+		var exitErr exitStatus
+		switch err := results[i].printAndExit(cmd, q.output, writeCheck); {
+		case errors.As(err, &exitErr):
+			codes[exitErr.ExitCode()] = true
 		case err != nil:
 			return err
 		default:
@@ -110,10 +110,10 @@ func (q *question) each(cmd *cobra.Command, versions []manifest.Version) error {
 		}
 	}
 	if len(codes) > 1 || codes[exitError] {
-		return exit(exitError)
+		return exitStatus(exitError)
 	}
 	if codes[exitDenied] {
-		return exit(exitDenied)
+		return exitStatus(exitDenied)
 	}
 	return nil
 }
@@ -129,14 +129,14 @@ func encodeJSON(w io.Writer, v any) error {
 }
 
 // finish prints a result and ends with its exit code.
-func (r *result) finish(cmd *cobra.Command, output string, text func(io.Writer, *result)) error {
+func (r *checkResult) printAndExit(cmd *cobra.Command, output string, text func(io.Writer, *checkResult)) error {
 	if output == "json" {
 		if err := writeJSON(cmd, r); err != nil {
 			return err
 		}
 	} else {
 		text(cmd.OutOrStdout(), r)
-		r.SkippedInput.write(cmd.OutOrStdout(), "")
+		r.SkippedInput.writeIncompleteNotice(cmd.OutOrStdout(), "")
 		for _, w := range r.Warnings {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 		}
@@ -144,37 +144,37 @@ func (r *result) finish(cmd *cobra.Command, output string, text func(io.Writer, 
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", n)
 		}
 	}
-	switch r.Verdict {
+	switch r.Decision {
 	case "DENY":
-		return exit(exitDenied)
-	case depends:
-		return exit(exitError)
+		return exitStatus(exitDenied)
+	case decisionDepends:
+		return exitStatus(exitError)
 	}
 	return nil
 }
 
 // writeCheck is the verdict in a line or two.
-func writeCheck(w io.Writer, r *result) {
-	fmt.Fprintf(w, "%s: %s\n", r.Verdict, r.Because)
-	writeBeside(w, r)
-	writeNearest(w, "  ", r.Nearest)
-	if r.Verdict == depends {
+func writeCheck(w io.Writer, r *checkResult) {
+	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
+	writeSecondaryDecisions(w, r)
+	writeClosestRule(w, "  ", r.ClosestRule)
+	if r.Decision == decisionDepends {
 		writePossibilities(w, r)
 	}
 }
 
 // writePossibilities has a line or two for each answer.
-func writePossibilities(w io.Writer, r *result) {
+func writePossibilities(w io.Writer, r *checkResult) {
 	for i := range r.Possibilities {
 		p := &r.Possibilities[i]
-		fmt.Fprintf(w, "  if %s: %s: %s\n", p.When, p.Verdict, p.Because)
-		writeNearest(w, "    ", p.Nearest)
+		fmt.Fprintf(w, "  if %s: %s: %s\n", p.Condition, p.Decision, p.Reason)
+		writeClosestRule(w, "    ", p.ClosestRule)
 	}
 }
 
-func writeNearest(w io.Writer, indent string, n *policyResult) {
+func writeClosestRule(w io.Writer, indent string, n *ruleResult) {
 	if n != nil {
-		fmt.Fprintf(w, "%sclosest rule: %s", indent, n.short())
+		fmt.Fprintf(w, "%sclosest rule: %s", indent, n.shortString())
 		for i, reason := range n.Reasons {
 			if i > 0 {
 				fmt.Fprint(w, ";")
@@ -188,32 +188,32 @@ func writeNearest(w io.Writer, indent string, n *policyResult) {
 }
 
 // writeBeside says what there is beside the verdict.
-func writeBeside(w io.Writer, r *result) {
-	if c := r.Custom; c != nil {
-		if r.Verdict == "ALLOW" {
-			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider, c.short())
+func writeSecondaryDecisions(w io.Writer, r *checkResult) {
+	if c := r.CustomPolicy; c != nil {
+		if r.Decision == "ALLOW" {
+			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider, c.shortString())
 		} else {
-			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider, c.short())
+			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider, c.shortString())
 		}
 	}
-	if r.Audit != nil {
-		fmt.Fprintf(w, "  audited: %s matches\n", r.Audit)
+	if r.AuditPolicy != nil {
+		fmt.Fprintf(w, "  audited: %s matches\n", r.AuditPolicy)
 	}
-	for _, d := range []*dryRun{r.DryRunDeny, r.DryRunAllow} {
+	for _, d := range []*dryRunResult{r.DryRunDeny, r.DryRunAllow} {
 		switch {
-		case d == nil, d.Verdict == "ALLOW" && r.deniedByDryRun():
+		case d == nil, d.Decision == "ALLOW" && r.deniedByDryRun():
 		case d.Policy != nil:
-			fmt.Fprintf(w, "  dry run: would be %s by %s\n", d.Verdict, d.Policy)
-		case d.Verdict == "DENY":
+			fmt.Fprintf(w, "  dry run: would be %s by %s\n", d.Decision, d.Policy)
+		case d.Decision == "DENY":
 			fmt.Fprintln(w, "  dry run: would be DENY because no dry-run ALLOW policy matches")
 		}
 	}
 }
 
 // String says why a condition does not hold, in one line.
-func (r *reason) String() string {
-	if r.Attribute == ruleCount {
-		return noRules
+func (r *matchReason) String() string {
+	if r.Attribute == ruleCountAttribute {
+		return noRulesMessage
 	}
 	if r.AnyOf == nil {
 		return fmt.Sprintf("%s is %s, expected %s", r.Attribute, r.Got, r.Wanted)

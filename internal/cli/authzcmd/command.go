@@ -33,7 +33,7 @@ waypoint, ztunnel, sidecar or gateway.`,
 		PersistentPreRun: func(*cobra.Command, []string) {
 			// The proxy drains on a signal. Here nothing is lost: Ctrl-C ends a long search at once.
 			signal.Reset(syscall.SIGINT, syscall.SIGTERM)
-			collectSeldom(700 << 20)
+			reduceGCFrequency(700 << 20)
 		},
 	}
 	for _, group := range []struct {
@@ -74,7 +74,7 @@ func completeSharedFlags(c *cobra.Command) {
 // collectSeldom has garbage collected less often than Go does by default: most of what a command makes it needs to its end, and going through it again and
 // again took a third of the time for a big folder. Near the limit, which is below what a small runner has, it is collected as usual. A GOGC or GOMEMLIMIT
 // of the environment wins.
-func collectSeldom(limit int64) {
+func reduceGCFrequency(limit int64) {
 	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetGCPercent(400)
 		debug.SetMemoryLimit(limit)

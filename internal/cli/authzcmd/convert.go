@@ -23,15 +23,15 @@ import (
 )
 
 // converter is the verb convert.
-type converter struct {
-	input
-	choice
-	chain  string
-	output string
+type convertRun struct {
+	inputFlags
+	targetFlags
+	chainName string
+	output    string
 }
 
 func convertCommand() *cobra.Command {
-	var v converter
+	var v convertRun
 	c := &cobra.Command{
 		Use:   "convert -f <files>",
 		Short: "Convert policies to Envoy filters, or Envoy filters to policies",
@@ -52,48 +52,48 @@ the rules.`,
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz convert -f -`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			v.also(args)
+			v.addFileArgs(args)
 			return v.run(cmd)
 		},
 	}
-	v.input.flags(c)
-	v.choice.flags(c)
-	c.Flags().StringVar(&v.chain, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	v.inputFlags.register(c)
+	v.targetFlags.register(c)
+	c.Flags().StringVar(&v.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
 	c.Flags().StringVarP(&v.output, "output", "o", "", "output format: json (default for filters) or yaml (default "+
 		"for policies)")
 	complete.Values(c, "output", "json", "yaml")
 	return c
 }
 
-func (v *converter) run(cmd *cobra.Command) error {
+func (v *convertRun) run(cmd *cobra.Command) error {
 	if v.output != "" && v.output != "json" && v.output != "yaml" {
 		return fmt.Errorf("invalid --output %q: must be json or yaml", v.output)
 	}
-	if err := v.read(); err != nil {
+	if err := v.parseIstioVersion(); err != nil {
 		return err
 	}
-	set, err := v.loadAll(cmd)
+	set, err := v.loadAndCheck(cmd)
 	if err != nil {
 		return err
 	}
 	if len(set.Chains) > 0 {
-		return v.back(cmd, set)
+		return v.printPolicies(cmd, set)
 	}
-	if v.chain != "" {
+	if v.chainName != "" {
 		return errors.New("--chain requires an input with Envoy filter chains")
 	}
 	if len(set.Policies)+len(set.Authentications) == 0 {
 		return errors.New("no AuthorizationPolicy, RequestAuthentication or Envoy filter chain found in the input")
 	}
-	out, err := v.forward(cmd, set)
+	out, err := v.convertToFilters(cmd, set)
 	if err != nil {
 		return err
 	}
-	skipped := skippedFor(set, targetsOf(v.For, v.namespace)...)
+	skipped := skippedInputFor(set, parseTargetFlag(v.For, v.namespace)...)
 	for i := range out {
 		out[i].SkippedInput = skipped
 	}
-	text, err := indent(out)
+	text, err := marshalIndented(out)
 	if err == nil && v.output == "yaml" {
 		text, err = yaml.JSONToYAML(text)
 	}
@@ -103,11 +103,11 @@ func (v *converter) run(cmd *cobra.Command) error {
 	if _, err = cmd.OutOrStdout().Write(text); err != nil {
 		return err
 	}
-	return skipped.err()
+	return skipped.exitErr()
 }
 
 // converted is the filters for one target. It can be read again as input.
-type converted struct {
+type convertedChain struct {
 	Name     string            `json:"name"` // of the target; a name of a filter chain for whoever reads it as one
 	Waypoint string            `json:"waypoint,omitempty"`
 	Protocol string            `json:"protocol"`
@@ -120,47 +120,47 @@ type converted struct {
 }
 
 // forward converts for every Envoy on the way to each target: its waypoint, and the sidecars and gateways that enforce what selects pods.
-func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted, error) {
+func (v *convertRun) convertToFilters(cmd *cobra.Command, set *manifest.Set) ([]convertedChain, error) {
 	v.Namespace = v.namespace
-	choices := []manifest.Choice{v.Choice}
+	choices := []manifest.TargetOptions{v.TargetOptions}
 	if targets := proxypath.Targets(set); v.For == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
-			c := v.Choice
+			c := v.TargetOptions
 			c.For = manifest.ObjectName(o)
 			choices = append(choices, c)
 		}
 	}
-	var out []converted
+	var out []convertedChain
 	for _, c := range choices {
-		plan, err := proxypath.Find(set, proxypath.Options{Choice: c, Exact: v.For == ""})
+		plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: c, SkipNameCheck: v.For == ""})
 		if err != nil {
 			return nil, err
 		}
-		if plan.Object.Kind != "Workload" && (v.For != "" || slices.Contains(set.Candidates(), plan.Object)) {
-			one := choice{Choice: c}
-			target, err := one.target(cmd, set)
+		if plan.Destination.Kind != "Workload" && (v.For != "" || slices.Contains(set.CandidateTargets(), plan.Destination)) {
+			one := targetFlags{TargetOptions: c}
+			target, err := one.resolveTarget(cmd, set)
 			if err != nil {
 				return nil, err
 			}
-			filters, err := v.filters(set, &target)
+			filters, err := v.filtersForTarget(set, &target)
 			if err != nil {
 				return nil, err
 			}
 			out = append(out, *filters)
 		}
-		for i := range plan.Ways {
-			for k := range plan.Ways[i].Proxies {
-				p := &plan.Ways[i].Proxies[k]
+		for i := range plan.Paths {
+			for k := range plan.Paths[i].Proxies {
+				p := &plan.Paths[i].Proxies[k]
 				if p.Target.Workload == nil || p.Enforcer == istio.ByZtunnel {
 					continue // the waypoint's are there, and a ztunnel is no Envoy
 				}
-				filters, err := v.filters(set, &p.Target)
+				filters, err := v.filtersForTarget(set, &p.Target)
 				if err != nil {
 					return nil, err
 				}
-				filters.Name = podsName(p.Target.Workload)
-				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o converted) bool { return o.Name == filters.Name && o.Protocol == filters.Protocol }) {
+				filters.Name = podTargetName(p.Target.Workload)
+				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o convertedChain) bool { return o.Name == filters.Name && o.Protocol == filters.Protocol }) {
 					out = append(out, *filters)
 				}
 			}
@@ -174,7 +174,7 @@ func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted,
 }
 
 // podsName is how --for calls pods by their labels.
-func podsName(w *istio.Workload) string {
+func podTargetName(w *istio.Workload) string {
 	var labels []string
 	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
 		labels = append(labels, name+"="+w.Labels[name])
@@ -182,8 +182,8 @@ func podsName(w *istio.Workload) string {
 	return "Pod/" + w.Namespace + "/" + cmp.Or(strings.Join(labels, ","), "*")
 }
 
-func (v *converter) filters(set *manifest.Set, target *manifest.Target) (*converted, error) {
-	out := &converted{Name: manifest.ObjectName(target.Object), Protocol: "HTTP"}
+func (v *convertRun) filtersForTarget(set *manifest.Set, target *manifest.Target) (*convertedChain, error) {
+	out := &convertedChain{Name: manifest.ObjectName(target.Object), Protocol: "HTTP"}
 	if target.TCP {
 		out.Protocol = "TCP"
 	}
@@ -192,13 +192,13 @@ func (v *converter) filters(set *manifest.Set, target *manifest.Target) (*conver
 	}
 	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
 	if err != nil {
-		return nil, set.Locate(err)
+		return nil, set.LocateErrors(err)
 	}
 	tokens := target.Target
 	tokens.JWKSFetch = istio.FetchByEnvoy // there is nobody here to fetch keys
 	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
 	if err != nil {
-		return nil, set.Locate(err)
+		return nil, set.LocateErrors(err)
 	}
 	var messages []proto.Message
 	if target.TCP {
@@ -237,7 +237,7 @@ func (v *converter) filters(set *manifest.Set, target *manifest.Target) (*conver
 }
 
 // indent writes JSON with the spaces that everybody uses; protojson's own vary from run to run.
-func indent(v any) ([]byte, error) {
+func marshalIndented(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)

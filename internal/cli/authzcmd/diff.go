@@ -28,21 +28,21 @@ import (
 
 // diffRun is one run of waypoint authz diff.
 type diffRun struct {
-	input
-	choice
-	mode string
-	pods string
+	inputFlags
+	targetFlags
+	pathNormalization string
+	pods              string
 	// podsMode is what pods says.
-	podsMode istio.Mode
-	limit    int
-	output   string
-	names    [2]string // of the inputs
-	sets     [2]*manifest.Set
-	paths    [2]pathnorm.Options
+	podsMode    istio.Mode
+	limit       int
+	output      string
+	inputNames  [2]string // of the inputs
+	sets        [2]*manifest.Set
+	pathOptions [2]pathnorm.Options
 	// changed are the policies that are not the same on both sides, by namespace/name.
-	changed map[string]bool
+	changedPolicies map[string]bool
 	// unclear are the targets of which it is not known who decides for them.
-	unclear []string
+	uncomparedTargets []string
 	// skipped is the skipped input that changed or that changes interact with.
 	skipped skippedInput
 	// clients may go other ways than those that policies name.
@@ -75,12 +75,12 @@ invalid or a change could not be compared.`,
 		},
 		RunE: r.run,
 	}
-	r.input.flags(c)
+	r.inputFlags.register(c)
 	if err := c.Flags().MarkHidden("filename"); err != nil { // the two arguments are the input
 		panic(err)
 	}
-	r.choice.flags(c)
-	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
+	r.targetFlags.register(c)
+	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
 	c.Flags().IntVar(&r.limit, "limit", witness.DefaultLimit, "maximum number of requests to generate per target")
 	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json or markdown (for a pull "+
@@ -90,7 +90,7 @@ invalid or a change could not be compared.`,
 }
 
 // difference is what is found for targets that have the same policies.
-type difference struct {
+type targetDiff struct {
 	Targets  []string `json:"targets"`
 	Protocol string   `json:"protocol"`
 	*policydiff.Report
@@ -106,46 +106,46 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	case len(r.files) > 0:
 		return errors.New("diff does not accept -f; pass the inputs as arguments: diff <old> <new>")
 	}
-	if err := r.read(); err != nil {
+	if err := r.parseIstioVersion(); err != nil {
 		return err
 	}
 	var err error
-	if r.podsMode, err = (&subjectFlags{pods: r.pods}).podMode(); err != nil {
+	if r.podsMode, err = (&evalFlags{pods: r.pods}).podMode(); err != nil {
 		return err
 	}
 	r.cache = manifest.NewCache() // the two inputs are mostly the same
-	r.overlays, r.quiet = true, true
-	var sides [2][]manifest.Version
+	r.buildOverlays, r.quiet = true, true
+	var sides [2][]manifest.Variant
 	for i, arg := range args {
-		r.names[i], r.files = arg, []string{arg}
+		r.inputNames[i], r.files = arg, []string{arg}
 		var err error
-		if sides[i], err = r.versions(cmd); err != nil {
+		if sides[i], err = r.loadVariants(cmd); err != nil {
 			return err
 		}
 	}
-	if err := r.counterparts(cmd, &sides); err != nil {
+	if err := r.buildMatchingOverlays(cmd, &sides); err != nil {
 		return err
 	}
 	r.cache = nil // it is large
-	if err := r.misspelt(); err != nil {
+	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
-	return r.each(cmd, r.pairs(cmd, sides))
+	return r.compareVariants(cmd, r.pairVariants(cmd, sides))
 }
 
 // counterparts builds an overlay on both sides if it patches policies on one: a patch that comes or goes is a change.
-func (r *diffRun) counterparts(cmd *cobra.Command, sides *[2][]manifest.Version) error {
+func (r *diffRun) buildMatchingOverlays(cmd *cobra.Command, sides *[2][]manifest.Variant) error {
 	for i, side := range *sides {
 		for _, v := range side {
-			within, err := filepath.Rel(r.names[i], v.Folder)
-			if !v.Built || err != nil {
+			relativeDir, err := filepath.Rel(r.inputNames[i], v.Dir)
+			if !v.IsBuiltOverlay || err != nil {
 				continue
 			}
-			other := filepath.Join(r.names[1-i], within)
-			if _, err := os.Stat(other); err != nil || slices.ContainsFunc(sides[1-i], func(o manifest.Version) bool { return o.Folder == other }) {
+			other := filepath.Join(r.inputNames[1-i], relativeDir)
+			if _, err := os.Stat(other); err != nil || slices.ContainsFunc(sides[1-i], func(o manifest.Variant) bool { return o.Dir == other }) {
 				continue
 			}
-			one := input{files: []string{other}, namespace: r.namespace, cache: r.cache, quiet: true}
+			one := inputFlags{files: []string{other}, namespace: r.namespace, cache: r.cache, quiet: true}
 			set, err := one.load(cmd)
 			if err != nil {
 				return err
@@ -153,39 +153,39 @@ func (r *diffRun) counterparts(cmd *cobra.Command, sides *[2][]manifest.Version)
 			if r.variant != "" { // nothing else was asked for
 				sides[1-i] = nil
 			}
-			sides[1-i] = append(sides[1-i], manifest.Version{Folder: other, Built: true, Set: set})
+			sides[1-i] = append(sides[1-i], manifest.Variant{Dir: other, IsBuiltOverlay: true, Set: set})
 		}
 	}
 	return nil
 }
 
 // versionPair is what is compared: one version of the objects, before and after.
-type versionPair struct {
-	folder string
-	sets   [2]*manifest.Set
+type variantPair struct {
+	dir  string
+	sets [2]*manifest.Set
 }
 
 // pairs puts the versions of both inputs together, by their folders there. What one input has in one version goes with each of the other.
-func (r *diffRun) pairs(cmd *cobra.Command, sides [2][]manifest.Version) []versionPair {
-	within := func(i int, v manifest.Version) string {
-		if rest, err := filepath.Rel(r.names[i], v.Folder); err == nil && v.Folder != "" {
+func (r *diffRun) pairVariants(cmd *cobra.Command, sides [2][]manifest.Variant) []variantPair {
+	relativeDir := func(i int, v manifest.Variant) string {
+		if rest, err := filepath.Rel(r.inputNames[i], v.Dir); err == nil && v.Dir != "" {
 			return rest
 		}
 		return ""
 	}
-	var out []versionPair
+	var out []variantPair
 	for i, side := range sides {
 		other := sides[1-i]
 		for _, v := range side {
-			at := slices.IndexFunc(other, func(o manifest.Version) bool { return within(1-i, o) == within(i, v) })
+			at := slices.IndexFunc(other, func(o manifest.Variant) bool { return relativeDir(1-i, o) == relativeDir(i, v) })
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
 					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
-						"inputs and was not compared\n", v.Folder)
+						"inputs and was not compared\n", v.Dir)
 				}
 				continue // it is there, or comes with each of the other's
 			}
-			pair := versionPair{folder: within(i, v)}
+			pair := variantPair{dir: relativeDir(i, v)}
 			pair.sets[i], pair.sets[1-i] = v.Set, other[max(at, 0)].Set
 			out = append(out, pair)
 		}
@@ -194,32 +194,32 @@ func (r *diffRun) pairs(cmd *cobra.Command, sides [2][]manifest.Version) []versi
 }
 
 // compared is what is found for some versions.
-type compared struct {
-	folders       []string
-	changes, text string
-	code          int
+type variantReport struct {
+	dirs            []string
+	changeKey, text string
+	exitCode        int
 }
 
 // each compares version by version, and tells once what is the same for several. Those in which nothing changes are not told of if there are others.
-func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
-	var all []*compared
+func (r *diffRun) compareVariants(cmd *cobra.Command, pairs []variantPair) error {
+	var all []*variantReport
 	for _, pair := range pairs {
-		as := *r
-		if as.sets = pair.sets; len(pairs) > 1 {
-			as.variant = pair.folder
+		variantRun := *r
+		if variantRun.sets = pair.sets; len(pairs) > 1 {
+			variantRun.variant = pair.dir
 		}
-		one, err := as.report()
+		one, err := variantRun.buildReport()
 		if err != nil {
 			return err
 		}
-		if i := slices.IndexFunc(all, func(o *compared) bool { return o.changes == one.changes && o.code == one.code }); i >= 0 {
+		if i := slices.IndexFunc(all, func(o *variantReport) bool { return o.changeKey == one.changeKey && o.exitCode == one.exitCode }); i >= 0 {
 			one = all[i]
 		} else {
 			all = append(all, one)
 		}
-		one.folders = append(one.folders, cmp.Or(pair.folder, "the base files"))
+		one.dirs = append(one.dirs, cmp.Or(pair.dir, "the base files"))
 	}
-	if some := slices.DeleteFunc(slices.Clone(all), func(o *compared) bool { return o.code == exitOK }); len(some) > 0 {
+	if some := slices.DeleteFunc(slices.Clone(all), func(o *variantReport) bool { return o.exitCode == exitOK }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.output == "json" {
@@ -228,72 +228,72 @@ func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
 	}
 	for _, one := range all {
 		if r.output != "json" && len(pairs) > 1 {
-			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{"text": "with %s:\n", "markdown": "# With %s\n\n"}[r.output], strings.Join(one.folders, ", "))
+			fmt.Fprintf(cmd.OutOrStdout(), map[string]string{"text": "with %s:\n", "markdown": "# With %s\n\n"}[r.output], strings.Join(one.dirs, ", "))
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.text)
 	}
 	worst := exitOK
 	for _, one := range all {
-		worst = max(worst, one.code)
+		worst = max(worst, one.exitCode)
 	}
 	if worst != exitOK {
-		return exit(worst)
+		return exitStatus(worst)
 	}
 	return nil
 }
 
 // report is what is found for one pair of sets.
-func (r *diffRun) report() (*compared, error) {
+func (r *diffRun) buildReport() (*variantReport, error) {
 	var err error
 	for i, set := range r.sets {
-		if r.paths[i], err = normalization(set, r.mode); err != nil {
+		if r.pathOptions[i], err = normalizationOptions(set, r.pathNormalization); err != nil {
 			return nil, err
 		}
 	}
-	found, err := r.compare()
+	found, err := r.compareTargets()
 	if err != nil {
 		return nil, err
 	}
 	r.skipped = r.skippedChanges(found)
-	out := &compared{changes: r.skipped.files()}
+	out := &variantReport{changeKey: r.skipped.fileList()}
 	for _, d := range found {
 		for i := range d.Changes {
-			out.changes += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
+			out.changeKey += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
 		}
 	}
 	var b strings.Builder
 	switch r.output {
 	case "json":
 		err = encodeJSON(&b, struct {
-			Differences  []*difference `json:"differences"`
+			Differences  []*targetDiff `json:"differences"`
 			NotCompared  []string      `json:"notCompared"`
 			SkippedInput skippedInput  `json:"skippedInput,omitempty"`
-		}{found, r.notCompared(found), r.skipped})
+		}{found, r.notComparedNotes(found), r.skipped})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
-		r.write(&b, found)
+		r.writeText(&b, found)
 	}
 	switch {
 	case r.skipped.affectsResult():
-		out.code = exitError
+		out.exitCode = exitError
 	case hasChanges(found):
-		out.code = exitDenied
-	case len(r.unclear) > 0 && len(r.changed) > 0:
-		out.code = exitError
+		out.exitCode = exitDenied
+	case len(r.uncomparedTargets) > 0 && len(r.changedPolicies) > 0:
+		out.exitCode = exitError
 	}
 	out.text = b.String()
 	return out, err
 }
 
-func hasChanges(found []*difference) bool {
-	return slices.ContainsFunc(found, func(d *difference) bool { return len(d.Changes) > 0 })
+func hasChanges(found []*targetDiff) bool {
+	return slices.ContainsFunc(found, func(d *targetDiff) bool { return len(d.Changes) > 0 })
 }
 
 // skippedChanges returns the skipped input that differs between the two sides.
 // It adds unchanged skipped input that applies to the same target as an edited
 // policy, because that can hide the effect of the edit.
-func (r *diffRun) skippedChanges(found []*difference) skippedInput {
+func (r *diffRun) skippedChanges(found []*targetDiff) skippedInput {
 	var edited []istio.Object
 	for _, d := range found {
 		for _, name := range d.Targets {
@@ -309,17 +309,17 @@ func (r *diffRun) skippedChanges(found []*difference) skippedInput {
 		for _, k := range r.sets[1-i].Skipped {
 			other[k.Digest]++
 		}
-		for _, k := range skippedFor(set, targetsOf(r.For, r.namespace)...) {
+		for _, k := range skippedInputFor(set, parseTargetFlag(r.For, r.namespace)...) {
 			other[k.Digest]--
 			switch {
 			case other[k.Digest] < 0:
-				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Content == manifest.ContentTopology
-			case i == 1 && slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.Skip, o) }):
+				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Impact == manifest.ImpactTopology
+			case i == 1 && slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.SkippedInput, o) }):
 				k.AffectsResult = !hasChanges(found)
 			default:
 				continue
 			}
-			name, err := filepath.Rel(r.names[i], k.File)
+			name, err := filepath.Rel(r.inputNames[i], k.File)
 			if err != nil {
 				name = k.File
 			}
@@ -333,12 +333,12 @@ func (r *diffRun) skippedChanges(found []*difference) skippedInput {
 }
 
 // targets are what is compared: the one that is asked for, or all that either side has.
-func (r *diffRun) targets() ([]string, error) {
+func (r *diffRun) targetNames() ([]string, error) {
 	if r.For != "" {
 		var errs []error
 		for i := range r.sets { // one side may lack it
-			if _, err := proxypath.Find(r.sets[i], r.question(r.For, r.TCP)); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", r.names[i], err))
+			if _, err := proxypath.Find(r.sets[i], r.targetOptions(r.For, r.TCP)); err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", r.inputNames[i], err))
 			}
 		}
 		if len(errs) == len(r.sets) {
@@ -347,13 +347,13 @@ func (r *diffRun) targets() ([]string, error) {
 		return []string{r.For}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(inParallel(r.sets[:], proxypath.Targets)...) {
+	for _, o := range slices.Concat(parallelMap(r.sets[:], proxypath.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 && !skippedFor(r.sets[0]).affectsResult() && !skippedFor(r.sets[1]).affectsResult() {
+	if len(out) == 0 && !skippedInputFor(r.sets[0]).affectsResult() && !skippedInputFor(r.sets[1]).affectsResult() {
 		for _, set := range r.sets {
 			if len(set.Policies) == 0 && (len(set.Chains) > 0 || len(r.sets[0].Policies)+len(r.sets[1].Policies) == 0) {
-				return nil, noPolicies(set, "diff")
+				return nil, noPoliciesError(set, "diff")
 			}
 		}
 		return nil, errors.New("no policy in either input applies to any of its Services or workloads; specify a " +
@@ -364,32 +364,32 @@ func (r *diffRun) targets() ([]string, error) {
 }
 
 // question is what is compared for.
-func (r *diffRun) question(name string, tcp bool) proxypath.Options {
-	o := proxypath.Options{Choice: r.Choice, Pods: r.podsMode}
+func (r *diffRun) targetOptions(name string, tcp bool) proxypath.Options {
+	o := proxypath.Options{TargetOptions: r.TargetOptions, DefaultPodMode: r.podsMode}
 	o.For, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
 
 // compare asks for every target once; targets that have the same policies go together.
-func (r *diffRun) compare() ([]*difference, error) {
-	targets, err := r.targets()
+func (r *diffRun) compareTargets() ([]*targetDiff, error) {
+	targets, err := r.targetNames()
 	if err != nil {
 		return nil, err
 	}
-	if err := r.edited(); err != nil {
+	if err := r.findChangedPolicies(); err != nil {
 		return nil, err
 	}
-	r.clients = slices.Concat(proxypath.Clients(r.sets[0]), proxypath.Clients(r.sets[1]))
+	r.clients = slices.Concat(proxypath.ClientsWithOtherPaths(r.sets[0]), proxypath.ClientsWithOtherPaths(r.sets[1]))
 	slices.Sort(r.clients)
 	r.clients = slices.Compact(r.clients)
-	var out []*difference
-	known := map[string]*difference{}
-	for _, keyed := range inParallel(targets, r.keys) {
+	var out []*targetDiff
+	known := map[string]*targetDiff{}
+	for _, keyed := range parallelMap(targets, r.targetKeys) {
 		for _, k := range keyed {
-			name, tcp, key, same, err := k.target, k.tcp, k.key, k.same, k.err
-			sides, o := r.sides(name, tcp)
+			name, tcp, key, same, err := k.target, k.tcp, k.key, k.unchanged, k.err
+			sides, o := r.comparisonSides(name, tcp)
 			if err != nil && r.For == "" && !errors.As(err, new(manifest.Errors)) {
-				r.unclear = append(r.unclear, fmt.Sprintf("%s was not compared: %v", name, err))
+				r.uncomparedTargets = append(r.uncomparedTargets, fmt.Sprintf("%s was not compared: %v", name, err))
 				continue
 			}
 			if err != nil {
@@ -406,12 +406,12 @@ func (r *diffRun) compare() ([]*difference, error) {
 					return nil, fmt.Errorf("%s: %w", name, err)
 				}
 			}
-			d := &difference{Targets: []string{name}, Protocol: "HTTP", Report: report, Commands: []string{}}
+			d := &targetDiff{Targets: []string{name}, Protocol: "HTTP", Report: report, Commands: []string{}}
 			if tcp {
 				d.Protocol = "TCP"
 			}
 			for _, c := range report.Changes {
-				d.Commands = append(d.Commands, r.command(name, &c.Witness))
+				d.Commands = append(d.Commands, r.checkCommandLine(name, &c.Witness))
 			}
 			known[key] = d
 			out = append(out, d)
@@ -422,22 +422,22 @@ func (r *diffRun) compare() ([]*difference, error) {
 
 // targetKey is what [policydiff.Key] says of a target with one protocol.
 type targetKey struct {
-	target, key string
-	tcp, same   bool
-	err         error
+	target, key    string
+	tcp, unchanged bool
+	err            error
 }
 
-func (r *diffRun) keys(target string) (out []targetKey) {
-	for _, tcp := range r.protocols(target) {
-		sides, _ := r.sides(target, tcp)
-		key, same, err := policydiff.Key(sides[0], sides[1], func(policy string) bool { return r.changed[policy] })
+func (r *diffRun) targetKeys(target string) (out []targetKey) {
+	for _, tcp := range r.tcpModes(target) {
+		sides, _ := r.comparisonSides(target, tcp)
+		key, same, err := policydiff.ComparisonKey(sides[0], sides[1], func(policy string) bool { return r.changedPolicies[policy] })
 		out = append(out, targetKey{target, key, tcp, same, err})
 	}
 	return out
 }
 
 // inParallel returns what f gives for each of all, in their order, and uses all processors.
-func inParallel[In, Out any](all []In, f func(In) Out) []Out {
+func parallelMap[In, Out any](all []In, f func(In) Out) []Out {
 	out := make([]Out, len(all))
 	var next atomic.Int64
 	var wg sync.WaitGroup
@@ -453,7 +453,7 @@ func inParallel[In, Out any](all []In, f func(In) Out) []Out {
 }
 
 // ports are those that the Service has on either side, of HTTP or of the others. Nil: the input does not have the Service.
-func (r *diffRun) ports(name string, tcp bool) []uint16 {
+func (r *diffRun) servicePorts(name string, tcp bool) []uint16 {
 	o, err := manifest.ParseObjectIn(name, r.namespace)
 	if err != nil {
 		return nil
@@ -474,8 +474,8 @@ func (r *diffRun) ports(name string, tcp bool) []uint16 {
 }
 
 // protocols of a target: both if the input has the Service, and it has ports of both kinds.
-func (r *diffRun) protocols(name string) []bool {
-	switch http, tcp := r.ports(name, false), r.ports(name, true); {
+func (r *diffRun) tcpModes(name string) []bool {
+	switch http, tcp := r.servicePorts(name, false), r.servicePorts(name, true); {
 	case r.TCP:
 		return []bool{true}
 	case http != nil && tcp != nil:
@@ -487,21 +487,21 @@ func (r *diffRun) protocols(name string) []bool {
 }
 
 // sides of the comparison for a target.
-func (r *diffRun) sides(name string, tcp bool) (sides [2]policydiff.Side, o policydiff.Options) {
+func (r *diffRun) comparisonSides(name string, tcp bool) (sides [2]policydiff.Side, o policydiff.Options) {
 	o.Limit, o.Clients = r.limit, r.clients
-	if o.Ports = r.ports(name, tcp); len(o.Ports) == 1 {
+	if o.Ports = r.servicePorts(name, tcp); len(o.Ports) == 1 {
 		o.Defaults.Port = o.Ports[0]
 	}
 	for i, set := range r.sets {
-		sides[i] = policydiff.Side{Set: set, Paths: r.paths[i], Options: r.question(name, tcp)}
-		sides[i].Options.Exact = true
+		sides[i] = policydiff.Side{Set: set, PathOptions: r.pathOptions[i], Options: r.targetOptions(name, tcp)}
+		sides[i].Options.SkipNameCheck = true
 	}
 	return sides, o
 }
 
 // edited finds the policies that are not the same on both sides, and what is wrong with any of them.
-func (r *diffRun) edited() error {
-	r.changed = map[string]bool{}
+func (r *diffRun) findChangedPolicies() error {
+	r.changedPolicies = map[string]bool{}
 	for i, set := range r.sets {
 		var errs []error
 		for j := range set.Policies {
@@ -509,42 +509,42 @@ func (r *diffRun) edited() error {
 			other := r.sets[1-i].Policy(p.Namespace, p.Name)
 			changed := other == nil || !proto.Equal(p.Spec, other.Spec) || p.Annotations[istio.DryRun] != other.Annotations[istio.DryRun]
 			if changed {
-				r.changed[p.Namespace+"/"+p.Name] = true
+				r.changedPolicies[p.Namespace+"/"+p.Name] = true
 			}
 			if i == 0 || changed { // the same has passed on the other side
 				errs = append(errs, p.Validate(r.Version))
 			}
 		}
 		if err := errors.Join(errs...); err != nil {
-			return set.Locate(err)
+			return set.LocateErrors(err)
 		}
 	}
 	return nil
 }
 
 // command asks for a request on the new side.
-func (r *diffRun) command(target string, q *query.Query) string {
-	s := "waypoint authz check -f " + query.Quote(r.names[1]) + " --for " + query.Quote(target)
+func (r *diffRun) checkCommandLine(target string, q *query.Query) string {
+	s := "waypoint authz check -f " + query.ShellQuote(r.inputNames[1]) + " --for " + query.ShellQuote(target)
 	if r.Waypoint != "" {
-		s += " --waypoint " + query.Quote(r.Waypoint)
+		s += " --waypoint " + query.ShellQuote(r.Waypoint)
 	}
 	if r.pods != "" {
 		s += " --pods " + r.pods
 	}
-	if r.mode != "" {
-		s += " --path-normalization " + query.Quote(r.mode)
+	if r.pathNormalization != "" {
+		s += " --path-normalization " + query.ShellQuote(r.pathNormalization)
 	}
 	if r.namespace != "default" {
-		s += " --namespace " + query.Quote(r.namespace)
+		s += " --namespace " + query.ShellQuote(r.namespace)
 	}
 	if len(r.TrustDomains) > 0 {
-		s += " --trust-domain " + query.Quote(strings.Join(r.TrustDomains, ","))
+		s += " --trust-domain " + query.ShellQuote(strings.Join(r.TrustDomains, ","))
 	}
-	if r.version != "" {
-		s += " --istio " + query.Quote(r.version)
+	if r.istioVersion != "" {
+		s += " --istio " + query.ShellQuote(r.istioVersion)
 	}
 	if r.variant != "" {
-		s += " --variant " + query.Quote(r.variant)
+		s += " --variant " + query.ShellQuote(r.variant)
 	}
-	return s + " " + q.Flags()
+	return s + " " + q.ShellArgs()
 }

@@ -10,22 +10,22 @@ import (
 )
 
 // mostRows is how many changes a table of the comment has: GitHub and GitLab cut long comments off.
-const mostRows = 50
+const maxTableRows = 50
 
 // changeRow is a change for some targets.
 type changeRow struct {
-	*difference
+	*targetDiff
 	*policydiff.Change
 	command string
 }
 
 // writeMarkdown writes the comment on a change: who gains access first, then who loses it, then what else there is to know.
-func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
+func (r *diffRun) writeMarkdown(w io.Writer, found []*targetDiff) {
 	var gains, losses, others []changeRow
 	for _, d := range found {
 		for i := range d.Changes {
 			row := changeRow{d, &d.Changes[i], d.Commands[i]}
-			switch opens := row.Opens(); {
+			switch opens := row.PermissivenessDelta(); {
 			case opens > 0:
 				gains = append(gains, row)
 			case opens < 0:
@@ -46,46 +46,46 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
 		title string
 		rows  []changeRow
 	}{{"Gains access", gains}, {"Loses access", losses}, {"Extension provider changes", others}} {
-		writeRows(w, part.title, part.rows)
+		writeChangeTable(w, part.title, part.rows)
 	}
 	effect := map[string]bool{}
 	var order []string
 	for _, d := range found {
 		for _, e := range d.Edits {
-			what := fmt.Sprintf("%s was %s", code(e.Namespace+"/"+e.Name), e.What)
-			if _, known := effect[what]; !known {
-				order = append(order, what)
+			line := fmt.Sprintf("%s was %s", markdownCode(e.Namespace+"/"+e.Name), e.Kind)
+			if _, known := effect[line]; !known {
+				order = append(order, line)
 			}
-			effect[what] = effect[what] || e.Effect
+			effect[line] = effect[line] || e.HasEffect
 		}
 	}
-	notCompared := r.notCompared(found)
+	notCompared := r.notComparedNotes(found)
 	if len(order)+len(notCompared) > 0 {
 		fmt.Fprint(w, "\n### Policies\n\n")
 	}
-	for _, what := range order {
-		if !effect[what] {
-			what += ", but the search found no request whose decision changes as a result"
+	for _, line := range order {
+		if !effect[line] {
+			line += ", but the search found no request whose decision changes as a result"
 		}
-		fmt.Fprintf(w, "* %s\n", what)
+		fmt.Fprintf(w, "* %s\n", line)
 	}
-	for _, what := range notCompared {
-		fmt.Fprintf(w, "* %s\n", plainMarkdown(what))
+	for _, line := range notCompared {
+		fmt.Fprintf(w, "* %s\n", escapeMarkdown(line))
 	}
 	fmt.Fprintln(w, "\nRequests were generated from the values in both policy sets and evaluated at every proxy on "+
 		"their path. This is a search, not a proof.")
 }
 
-func writeRows(w io.Writer, title string, rows []changeRow) {
+func writeChangeTable(w io.Writer, title string, rows []changeRow) {
 	if len(rows) == 0 {
 		return
 	}
 	fmt.Fprintf(w, "\n### %s\n\n| Client | Request | Target | Decision | Decided by |\n|---|---|---|---|---|\n", title)
-	for _, row := range rows[:min(len(rows), mostRows)] {
+	for _, row := range rows[:min(len(rows), maxTableRows)] {
 		q := row.Witness
 		client := cmp.Or(strings.TrimPrefix(q.Source, "spiffe://"), "a client without an identity")
 		if q.Source != "" {
-			client = code(client)
+			client = markdownCode(client)
 		}
 		q.Source = "" // The client has its own column; all other conditions stay.
 		request := strings.Replace(q.String(), " from a client without an identity", "", 1)
@@ -93,20 +93,20 @@ func writeRows(w io.Writer, title string, rows []changeRow) {
 		if n := len(row.Targets) - 1; n > 0 {
 			more = fmt.Sprintf(" and %d more", n)
 		}
-		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, code(request), code(row.Targets[0]), more, row.Before.Word, row.After.Word, plainMarkdown(row.After.By))
+		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, markdownCode(request), markdownCode(row.Targets[0]), more, row.Before.Result, row.After.Result, escapeMarkdown(row.After.DecidedBy))
 	}
-	if more := len(rows) - mostRows; more > 0 {
+	if more := len(rows) - maxTableRows; more > 0 {
 		fmt.Fprintf(w, "\nand %d more\n", more)
 	}
 	fmt.Fprint(w, "\n<details><summary>Commands to reproduce these requests</summary>\n\n")
-	for _, row := range rows[:min(len(rows), mostRows)] {
+	for _, row := range rows[:min(len(rows), maxTableRows)] {
 		fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(row.command, "\n", " "))
 	}
 	fmt.Fprint(w, "\n</details>\n")
 }
 
 // code is text that Markdown shows as it is, also in a table.
-func code(text string) string {
+func markdownCode(text string) string {
 	text = strings.Map(func(r rune) rune {
 		if r < ' ' {
 			return ' '
@@ -124,7 +124,7 @@ func code(text string) string {
 }
 
 // plainMarkdown keeps text from being taken for markup, a link, or a mention of somebody.
-func plainMarkdown(text string) string {
+func escapeMarkdown(text string) string {
 	var b strings.Builder
 	for _, c := range text {
 		switch {

@@ -12,7 +12,7 @@ import (
 )
 
 // ask runs waypoint authz, and returns what it prints and its exit code.
-func ask(t *testing.T, args ...string) (string, int) {
+func runForStdout(t *testing.T, args ...string) (string, int) {
 	t.Helper()
 	var out, rest bytes.Buffer
 	c := Command()
@@ -21,7 +21,7 @@ func ask(t *testing.T, args ...string) (string, int) {
 	c.SetOut(&out)
 	c.SetErr(&rest)
 	err := c.Execute()
-	var code exit
+	var code exitStatus
 	switch {
 	case err == nil:
 		return out.String(), exitOK
@@ -89,7 +89,7 @@ spec:
   - from: [{source: {requestPrincipals: ["https://issuer/*"]}}]
   - when: [{key: "request.headers[x-team]", values: ["it's", "o*"], notValues: [ops]}, {key: "request.auth.claims[groups]", notValues: [bad]}]
 `)
-	out, code := ask(t, "diff", "old dir", "new", "-o", "json")
+	out, code := runForStdout(t, "diff", "old dir", "new", "-o", "json")
 	if code != exitDenied {
 		t.Fatalf("exit %d: %s", code, out)
 	}
@@ -113,7 +113,7 @@ spec:
 			changes++
 			for _, side := range []struct{ files, verdict string }{{"old dir", c.Before.Verdict}, {"new", c.After.Verdict}} {
 				want := map[string]int{"ALLOWED": exitOK, "DENIED": exitDenied}[side.verdict]
-				got, code := ask(t, append([]string{"check", "-f", side.files, "--for", d.Targets[0]}, c.Flags...)...)
+				got, code := runForStdout(t, append([]string{"check", "-f", side.files, "--for", d.Targets[0]}, c.Flags...)...)
 				if code != want {
 					t.Errorf("diff says %s, check of %s with %s says %s", side.verdict, side.files, strings.Join(c.Flags, " "), got)
 				}
@@ -126,7 +126,7 @@ spec:
 }
 
 // A repository in several versions is compared version by version, and what is the same for several is told once.
-func TestDiffOfVersions(t *testing.T) {
+func TestDiffComparesEachVariant(t *testing.T) {
 	policy := func(name, client string) string {
 		return "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + ", namespace: shop}\nspec:\n" +
 			"  targetRefs: [{kind: Service, group: \"\", name: cart}]\n  rules: [{from: [{source: {namespaces: [" + client + "]}}]}]\n"
@@ -141,12 +141,12 @@ func TestDiffOfVersions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	out, code := ask(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
+	out, code := runForStdout(t, "diff", filepath.Join(dir, "before"), filepath.Join(dir, "after"), "-o", "markdown")
 	if code != exitDenied || !strings.HasPrefix(out, "# With prod, test\n") || strings.Count(out, "### Gains access") != 1 {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 	// Before the overlays came there was one version, which goes with each of them.
-	out, code = ask(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
+	out, code = runForStdout(t, "diff", filepath.Join(dir, "before", "base.yaml"), filepath.Join(dir, "after"))
 	if code != exitDenied || !strings.HasPrefix(out, "with prod:\n") || !strings.Contains(out, "\nwith test:\n") || !strings.Contains(out, "shop/own was added") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
@@ -154,7 +154,7 @@ func TestDiffOfVersions(t *testing.T) {
 
 // behindWaypoint is a Service whose pods let nobody in but its waypoint, and a client with a sidecar, which goes around that.
 const (
-	behindWaypoint = `
+	waypointMeshYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
@@ -184,7 +184,7 @@ kind: AuthorizationPolicy
 metadata: {name: read, namespace: shop}
 spec: {targetRefs: [{kind: Service, group: "", name: cart}], rules: [{}]}
 `
-	onlyWaypoint = `---
+	allowOnlyWaypointYAML = `---
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: only-waypoint, namespace: shop}
@@ -193,13 +193,13 @@ spec: {selector: {matchLabels: {app: cart}}, rules: [{from: [{source: {principal
 )
 
 // A policy that lets in the waypoint alone changes nothing for whom it leads, and keeps out whoever goes around it.
-func TestDiffForClientsAroundTheWaypoint(t *testing.T) {
+func TestDiffCoversClientsThatBypassWaypoint(t *testing.T) {
 	dir := t.TempDir()
 	before, after := filepath.Join(dir, "before.yaml"), filepath.Join(dir, "after.yaml")
-	if err := errors.Join(os.WriteFile(before, []byte(behindWaypoint), 0o600), os.WriteFile(after, []byte(behindWaypoint+onlyWaypoint), 0o600)); err != nil {
+	if err := errors.Join(os.WriteFile(before, []byte(waypointMeshYAML), 0o600), os.WriteFile(after, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	out, code := ask(t, "diff", before, after)
+	out, code := runForStdout(t, "diff", before, after)
 	if code != exitDenied || !strings.Contains(out, "1 decision change found") || !strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
 		t.Errorf("exit code %d: %s", code, out)
 	}

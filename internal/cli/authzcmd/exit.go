@@ -14,12 +14,12 @@ const (
 )
 
 // exit ends the command with a code after it has said all there is to say.
-type exit int
+type exitStatus int
 
-func (e exit) Error() string { return fmt.Sprintf("exit %d", int(e)) }
+func (e exitStatus) Error() string { return fmt.Sprintf("exit %d", int(e)) }
 
 // ExitCode is the code that the process ends with.
-func (e exit) ExitCode() int { return int(e) }
+func (e exitStatus) ExitCode() int { return int(e) }
 
 // Owns tells whether a command is one of this package, of which errors end with code 2: also those that cobra finds in flags.
 func Owns(c *cobra.Command) bool {

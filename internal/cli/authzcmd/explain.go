@@ -16,7 +16,7 @@ import (
 )
 
 func explainCommand() *cobra.Command {
-	var q question
+	var q checkRun
 	c := &cobra.Command{
 		Use:   "explain -f <files> [--source …] [--method …] [--path …]",
 		Short: "Explain, rule by rule, why a request is allowed or denied",
@@ -32,55 +32,55 @@ denied, 2 on an error or if the input is not enough to decide.`,
   waypoint authz explain -f policies/ --path /orders -o json | jq '.stages[].policies[] | select(.matched)'`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			q.also(args)
-			r, all, err := q.answer(cmd)
+			q.addFileArgs(args)
+			r, all, err := q.evaluate(cmd)
 			if err != nil {
 				return err
 			}
-			if err := explain(r, all); err != nil {
+			if err := addExplanation(r, all); err != nil {
 				return err
 			}
-			return r.finish(cmd, q.output, func(w io.Writer, r *result) { writeExplain(w, r, all) })
+			return r.printAndExit(cmd, q.output, func(w io.Writer, r *checkResult) { writeExplain(w, r, all) })
 		},
 	}
-	q.flags(c)
+	q.register(c)
 	return c
 }
 
 // explain adds the reasons to a result.
-func explain(out *result, all []answered) error {
+func addExplanation(out *checkResult, all []pathDecision) error {
 	for i := range all {
 		o := &all[i]
-		for _, a := range o.all {
-			if err := a.explain(); err != nil {
+		for _, a := range o.proxies {
+			if err := a.explainStages(); err != nil {
 				return err
 			}
 		}
-		if (len(o.all) > 1 || len(all) > 1) && (len(all) == 1 || len(out.Possibilities) == len(all)) {
-			way := o.passed()
+		if (len(o.proxies) > 1 || len(all) > 1) && (len(all) == 1 || len(out.Possibilities) == len(all)) {
+			proxies := o.proxyResults()
 			if len(all) > 1 {
-				out.Possibilities[i].Way = way
+				out.Possibilities[i].Proxies = proxies
 			} else {
-				out.Way = way
+				out.Proxies = proxies
 			}
 		}
 	}
-	if out.Verdict != depends {
-		out.Stages = spokesman(all).decider().Stages
+	if out.Decision != decisionDepends {
+		out.Stages = representativePath(all).decidingProxy().Stages
 	}
-	first := all[0].all[0].as.subject
-	for _, k := range leftOut(all) {
-		n := skipped{Namespace: k.Namespace, Name: k.Name, Why: k.Why}
+	first := all[0].proxies[0].run.evalCtx
+	for _, k := range unappliedPolicies(all) {
+		n := unappliedPolicy{Namespace: k.Namespace, Name: k.Name, Reason: k.Why}
 		if p := first.set.Policy(k.Namespace, k.Name); p != nil {
-			n.File, n.Line = p.At("").File, p.At("").Line
+			n.File, n.Line = p.PlaceOf("").File, p.PlaceOf("").Line
 		}
 		out.NotEnforced = append(out.NotEnforced, n)
 	}
 	if first.rules != nil {
 		out.Enforcement = first.enforcements()
 		for i := range out.Enforcement {
-			if all[0].all[0].as.output == "json" { // text has few of them
-				out.Enforcement[i].locate(first.set)
+			if all[0].proxies[0].run.output == "json" { // text has few of them
+				out.Enforcement[i].setPitfallLines(first.set)
 			}
 		}
 	}
@@ -88,28 +88,28 @@ func explain(out *result, all []answered) error {
 }
 
 // explain adds what each step of a proxy says.
-func (a *asked) explain() error {
+func (a *proxyDecision) explainStages() error {
 	if a.Status == 400 || a.Status == 401 || a.proxy != nil && a.proxy.Rejection != "" {
 		return nil
 	}
-	request, err := a.as.Request(a.as.subject.paths)
+	request, err := a.run.Request(a.run.evalCtx.pathOptions)
 	if err != nil {
 		return err
 	}
-	x := a.as.subject.chain.ExplainTop(request, a.as.rulesShown())
+	x := a.run.evalCtx.chain.ExplainTop(request, a.run.rulesToExplain())
 	for i := range x.Stages {
-		a.Stages = append(a.Stages, a.as.subject.stages(&x, i)...)
+		a.Stages = append(a.Stages, a.run.evalCtx.stageResults(&x, i)...)
 	}
 	return nil
 }
 
 // passed is the way in JSON.
-func (o *answered) passed() []passed {
-	var out []passed
-	for _, a := range o.all {
-		p := passed{Verdict: a.Verdict, Because: a.Because, Request: a.Request, Stages: a.Stages}
+func (o *pathDecision) proxyResults() []proxyResult {
+	var out []proxyResult
+	for _, a := range o.proxies {
+		p := proxyResult{Decision: a.Decision, Reason: a.Reason, Request: a.Request, Stages: a.Stages}
 		if a.proxy != nil {
-			p.By = proxyInfo{Kind: a.proxy.Enforcer.String(), Name: a.proxy.At.String(), Client: a.as.Source}
+			p.Proxy = proxyInfo{Kind: a.proxy.Enforcer.String(), Name: a.proxy.Object.String(), Client: a.run.Source}
 		}
 		out = append(out, p)
 	}
@@ -117,7 +117,7 @@ func (o *answered) passed() []passed {
 }
 
 // stages are the one or two steps of a filter: dry run, then enforced.
-func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
+func (s *evalContext) stageResults(x *authz.ChainExplanation, i int) []stageResult {
 	in := &x.Stages[i]
 	var out []stageResult
 	add := func(e *authz.Explanation, set *authz.PolicySet, dry bool) {
@@ -129,12 +129,12 @@ func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
 			r.Action, r.DryRun = "CUSTOM", false
 		}
 		for j := range e.Policies {
-			p := s.policyResult(&e.Policies[j])
-			p.Action, p.Nearest = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
+			p := s.newRuleResult(&e.Policies[j])
+			p.Action, p.IsClosest = r.Action, j == e.Nearest && (len(e.Policies) > 1 || e.Omitted > 0)
 			r.Policies = append(r.Policies, p)
 		}
-		r.Omitted = e.Omitted
-		r.Outcome = outcome(&r, e)
+		r.OmittedRules = e.Omitted
+		r.Outcome = stageOutcome(&r, e)
 		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil && in.Enforced.Decision.Allowed {
 			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
 				"allowed"
@@ -146,7 +146,7 @@ func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
 	return out
 }
 
-func outcome(r *stageResult, e *authz.Explanation) string {
+func stageOutcome(r *stageResult, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
 	text := "no rule matches"
 	if matched {
@@ -158,19 +158,19 @@ func outcome(r *stageResult, e *authz.Explanation) string {
 	case r.Action == "CUSTOM":
 		text += ", so no extension provider is called"
 	case r.DryRun && r.Action != "AUDIT":
-		text += ", so the request " + effect(e.Decision.Allowed, r.Action, "would be")
+		text += ", so the request " + stageEffect(e.Decision.Allowed, r.Action, "would be")
 	case r.Action == "AUDIT" && matched:
 		text += ", so the request is marked for logging"
 	case r.Action == "AUDIT":
 	default:
-		text += ", so the request " + effect(e.Decision.Allowed, r.Action, "is")
+		text += ", so the request " + stageEffect(e.Decision.Allowed, r.Action, "is")
 	}
 	return text
 }
 
 // effect describes what a step does with a request. The verb is "is", or
 // "would be" for a dry run.
-func effect(allowed bool, action, verb string) string {
+func stageEffect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
 		return verb + " denied"
@@ -180,44 +180,44 @@ func effect(allowed bool, action, verb string) string {
 	return verb + " allowed"
 }
 
-func writeExplain(w io.Writer, r *result, all []answered) {
-	fmt.Fprintf(w, "%s: %s\n", r.Verdict, r.Because)
-	writeBeside(w, r)
+func writeExplain(w io.Writer, r *checkResult, all []pathDecision) {
+	fmt.Fprintf(w, "%s: %s\n", r.Decision, r.Reason)
+	writeSecondaryDecisions(w, r)
 	if r.Status != 0 {
-		fmt.Fprintf(w, "  The client receives %s\n", strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, detailsText(r.Details))))
+		fmt.Fprintf(w, "  The client receives %s\n", strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, formatDetails(r.Details))))
 	} else if r.Details != "" {
-		fmt.Fprintf(w, "  The connection is closed. %s\n", detailsText(r.Details))
+		fmt.Fprintf(w, "  The connection is closed. %s\n", formatDetails(r.Details))
 	}
-	if len(all) > 1 && r.Verdict != depends { // the others say the same
-		all = []answered{*spokesman(all)}
+	if len(all) > 1 && r.Decision != decisionDepends { // the others say the same
+		all = []pathDecision{*representativePath(all)}
 	}
 	for i := range all {
-		if all[i].when != "" {
-			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].when, all[i].decider().Verdict)
+		if all[i].condition != "" {
+			fmt.Fprintf(w, "\nIf %s: %s\n", all[i].condition, all[i].decidingProxy().Decision)
 		}
 		all[i].write(w)
 	}
 	writeNotEnforced(w, r)
-	writeEnforcement(w, r, all[0].all[0].as.set)
+	writeEnforcement(w, r, all[0].proxies[0].run.set)
 }
 
 // write has a part for each proxy that has policies, and for the first.
-func (o *answered) write(w io.Writer) {
+func (o *pathDecision) write(w io.Writer) {
 	denied := false
-	for i, a := range o.all {
+	for i, a := range o.proxies {
 		if i > 0 && len(a.Stages) == 0 {
 			continue
 		}
-		heading := "For " + a.For.text()
-		if a.By != nil {
+		heading := "For " + a.Target.describe()
+		if a.DecidedBy != nil {
 			heading = "At " + a.proxy.String()
 		}
 		if denied {
 			heading += " (not reached by the request)"
 		}
-		denied = denied || a.Verdict == "DENY"
+		denied = denied || a.Decision == "DENY"
 		fmt.Fprintf(w, "\n%s\n", heading)
-		for _, line := range a.Request.lines() {
+		for _, line := range a.Request.attributeRows() {
 			fmt.Fprintf(w, "  %-16s %s\n", line[0], line[1])
 		}
 		for j := range a.Stages {
@@ -227,23 +227,23 @@ func (o *answered) write(w io.Writer) {
 }
 
 // writeNotEnforced lists what does not count for the target; policies for other targets by their number.
-func writeNotEnforced(w io.Writer, r *result) {
+func writeNotEnforced(w io.Writer, r *checkResult) {
 	others, count := 0, map[string]int{}
 	title := "\nPolicies that do not apply\n"
 	for _, n := range r.NotEnforced {
-		if isElsewhere(n.Why) {
+		if isForOtherTarget(n.Reason) {
 			others++
 			continue
 		}
-		if count[n.Why]++; count[n.Why] > 4*listed {
+		if count[n.Reason]++; count[n.Reason] > 4*maxListedItems {
 			continue
 		}
-		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name, manifest.Place{File: n.File, Line: n.Line}, n.Why)
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, n.Namespace, n.Name, manifest.Place{File: n.File, Line: n.Line}, n.Reason)
 		title = ""
 	}
-	for _, why := range slices.Sorted(maps.Keys(count)) {
-		if more := count[why] - 4*listed; more > 0 {
-			fmt.Fprintf(w, "  %d more policies: %s\n", more, why)
+	for _, cause := range slices.Sorted(maps.Keys(count)) {
+		if more := count[cause] - 4*maxListedItems; more > 0 {
+			fmt.Fprintf(w, "  %d more policies: %s\n", more, cause)
 		}
 	}
 	if others > 0 {
@@ -251,7 +251,7 @@ func writeNotEnforced(w io.Writer, r *result) {
 	}
 }
 
-func detailsText(details string) string {
+func formatDetails(details string) string {
 	switch {
 	case details == "":
 		return ""
@@ -261,7 +261,7 @@ func detailsText(details string) string {
 	return "The access log shows " + details
 }
 
-func (i *subjectInfo) text() string {
+func (i *targetInfo) describe() string {
 	if i.Chain != "" {
 		return "filter chain " + i.Chain + " (" + i.Protocol + ")"
 	}
@@ -273,14 +273,14 @@ func (i *subjectInfo) text() string {
 }
 
 // lines are the request, attribute by attribute.
-func (i *requestInfo) lines() [][2]string {
+func (i *requestInfo) attributeRows() [][2]string {
 	var out [][2]string
 	add := func(name, value string) {
 		if value != "" {
 			out = append(out, [2]string{name, value})
 		}
 	}
-	source := strings.TrimPrefix(i.Source, spiffe)
+	source := strings.TrimPrefix(i.Source, spiffePrefix)
 	if source == "" {
 		source = "none"
 	}
@@ -296,7 +296,7 @@ func (i *requestInfo) lines() [][2]string {
 		add("header", h)
 	}
 	if i.Claims != nil {
-		add("JWT claims", jwtsim.Show(i.Claims))
+		add("JWT claims", jwtsim.FormatClaim(i.Claims))
 	}
 	if i.Port != 0 {
 		add("port", fmt.Sprint(i.Port))
@@ -322,26 +322,26 @@ func writeStage(w io.Writer, n int, s *stageResult) {
 		p := &s.Policies[i]
 		switch {
 		case p.Matched && len(p.Reasons) == 0:
-			fmt.Fprintf(w, "   + %s matches every request\n", p.short())
+			fmt.Fprintf(w, "   + %s matches every request\n", p.shortString())
 		case p.Matched:
-			fmt.Fprintf(w, "   + %s matches\n", p.short())
-		case p.Nearest:
-			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", p.short())
+			fmt.Fprintf(w, "   + %s matches\n", p.shortString())
+		case p.IsClosest:
+			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", p.shortString())
 		default:
-			fmt.Fprintf(w, "   - %s does not match\n", p.short())
+			fmt.Fprintf(w, "   - %s does not match\n", p.shortString())
 		}
 		writeReasons(w, p.Reasons, p.Matched, "       ")
 	}
-	if s.Omitted > 0 {
+	if s.OmittedRules > 0 {
 		rules := "rules that match less closely"
-		if s.Omitted == 1 {
+		if s.OmittedRules == 1 {
 			rules = "rule that matches less closely"
 		}
-		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.Omitted, rules)
+		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.OmittedRules, rules)
 	}
 }
 
-func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
+func writeReasons(w io.Writer, reasons []matchReason, matched bool, indent string) {
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
@@ -355,11 +355,11 @@ func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
 			continue
 		}
 		switch {
-		case r.Attribute == ruleCount:
-			fmt.Fprint(w, indent, noRules)
+		case r.Attribute == ruleCountAttribute:
+			fmt.Fprint(w, indent, noRulesMessage)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.Got, r.Wanted)
-		case r.Got == reasontext.NotKnown:
+		case r.Got == reasontext.UnknownValue:
 			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
 				"require a known value)", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == r.Wanted:

@@ -6,12 +6,12 @@ import (
 )
 
 func fluxKustomization(spec string) string {
-	return object("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "flux-system/app", "",
+	return objectYAML("kustomize.toolkit.fluxcd.io/v1", "Kustomization", "flux-system/app", "",
 		"sourceRef: {kind: GitRepository, name: flux-system}, "+spec)
 }
 
 func TestFluxAndKustomizeNamespaces(t *testing.T) {
-	deny := strings.Replace(policy("d", forCart+denyAll), "namespace: shop, ", "", 1)
+	deny := strings.Replace(policyYAML("d", cartTargetRef+denyAllSpec), "namespace: shop, ", "", 1)
 	repo := map[string]string{
 		"r/clusters/prod/kustomization.yaml": "resources: [app.yaml]\n",
 		"r/clusters/prod/app.yaml":           fluxKustomization("path: ./apps/cart"),
@@ -20,12 +20,12 @@ func TestFluxAndKustomizeNamespaces(t *testing.T) {
 		"r/apps/base/deny.yaml":              deny,
 	}
 	flux := func(spec string) map[string]string {
-		return with(repo, map[string]string{"r/clusters/prod/app.yaml": fluxKustomization(spec), "r/plain/deny.yaml": deny})
+		return mergeFiles(repo, map[string]string{"r/clusters/prod/app.yaml": fluxKustomization(spec), "r/plain/deny.yaml": deny})
 	}
-	built := with(repo, map[string]string{"r/clusters/prod/kustomization.yaml": "namespace: flux-system\nresources: [app.yaml]\n"})
-	second := with(repo, map[string]string{"r/apps/dev/kustomization.yaml": "namespace: dev\nresources: [../base]\n"})
+	built := mergeFiles(repo, map[string]string{"r/clusters/prod/kustomization.yaml": "namespace: flux-system\nresources: [app.yaml]\n"})
+	second := mergeFiles(repo, map[string]string{"r/apps/dev/kustomization.yaml": "namespace: dev\nresources: [../base]\n"})
 	const cart, web = " --for Service/shop/cart", " --for Service/web/cart"
-	askAll(t, []asking{
+	runCommandCases(t, []commandCase{
 		{"from the cluster", repo, "check r/clusters/prod" + cart, exitDenied, "shop/d, rules[0] (r/apps/base/deny.yaml:5)"},
 		{"from a built cluster", built, "check r/clusters/prod" + cart, exitDenied, "shop/d"},
 		{"from the file", repo, "check r/clusters/prod/app.yaml" + cart, exitDenied, "shop/d"},
@@ -42,27 +42,27 @@ func TestFluxAndKustomizeNamespaces(t *testing.T) {
 	})
 }
 
-func TestUnrelatedFilesChangeNothing(t *testing.T) {
-	base := mesh(policy("own", forCart+", rules: [{from: [{source: {principals: ["+front+"]}}]}]"))
+func TestUnrelatedFilesDoNotAffectResult(t *testing.T) {
+	base := meshFiles(policyYAML("own", cartTargetRef+", rules: [{from: [{source: {principals: ["+frontPrincipal+"]}}]}]"))
 	release := func(chart, values string) string {
-		return object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "", "chart: {spec: {chart: "+chart+"}}, values: "+values)
+		return objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "", "chart: {spec: {chart: "+chart+"}}, values: "+values)
 	}
 	const otherMesh = "{meshConfig: {trustDomain: other.example, pathNormalization: {normalization: NONE}, sidecar: 1}}"
-	var all []asking
+	var all []commandCase
 	for name, files := range map[string]map[string]string{
 		"a HelmRelease that does not parse": {"x.yaml": release("board", "{hosts: [board.${DOMAIN}]}")},
 		"a ConfigMap that does not parse":   {"x.yaml": "apiVersion: v1\nkind: ConfigMap\ndata: {a: [}\n"},
-		"a Service that does not parse":     {"x.yaml": service("board", "externalIPs: [${IP}], ")},
+		"a Service that does not parse":     {"x.yaml": serviceYAML("board", "externalIPs: [${IP}], ")},
 		"another chart's release":           {"x.yaml": release("osm", otherMesh)},
 		"ztunnel's release":                 {"x.yaml": release("ztunnel", otherMesh)},
 		"another chart's values":            {"c/Chart.yaml": "apiVersion: v2\nname: shop\n", "c/values.yaml": otherMesh},
 	} {
 		all = append(all,
-			asking{name + "/check", with(base, files), "check . --path /a/../b -o json --source " + front, exitOK, `"path": "/b"`},
-			asking{name + "/lint", with(base, files), "lint .", exitOK, "0 errors, 0 warnings"})
+			commandCase{name + "/check", mergeFiles(base, files), "check . --path /a/../b -o json --source " + frontPrincipal, exitOK, `"path": "/b"`},
+			commandCase{name + "/lint", mergeFiles(base, files), "lint .", exitOK, "0 errors, 0 warnings"})
 	}
-	askAll(t, append(all,
-		asking{"istiod's release counts", with(base, map[string]string{"x.yaml": release("istiod", otherMesh)}), "check . -o json", exitDenied, `"NONE"`},
-		asking{"the target does not parse", with(base, map[string]string{"x.yaml": service("cart", "externalIPs: [${IP}], ")}), "check . --source " + front, exitError, "x.yaml"},
+	runCommandCases(t, append(all,
+		commandCase{"istiod's release counts", mergeFiles(base, map[string]string{"x.yaml": release("istiod", otherMesh)}), "check . -o json", exitDenied, `"NONE"`},
+		commandCase{"the target does not parse", mergeFiles(base, map[string]string{"x.yaml": serviceYAML("cart", "externalIPs: [${IP}], ")}), "check . --source " + frontPrincipal, exitError, "x.yaml"},
 	))
 }

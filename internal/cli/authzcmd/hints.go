@@ -11,7 +11,7 @@ import (
 )
 
 // hints look for conditions that do not hold by a hair, where the policy probably means more than it says.
-func hints(x *authz.ChainExplanation) []string {
+func nearMissHints(x *authz.ChainExplanation) []string {
 	var out []string
 	seen := map[string]bool{}
 	var walk func(list []authz.Reason)
@@ -20,7 +20,7 @@ func hints(x *authz.ChainExplanation) []string {
 			for _, alternative := range r.AnyOf {
 				walk(alternative)
 			}
-			if h := hint(&r); h != "" && !seen[h] {
+			if h := nearMissHint(&r); h != "" && !seen[h] {
 				seen[h] = true
 				out = append(out, h)
 			}
@@ -41,13 +41,13 @@ func hints(x *authz.ChainExplanation) []string {
 	return out
 }
 
-func hint(r *authz.Reason) string {
+func nearMissHint(r *authz.Reason) string {
 	got, err := strconv.Unquote(r.Got)
-	wants := reasontext.Wanted(r.Attribute, r.Wanted)
+	wants := reasontext.FormatExpected(r.Attribute, r.Wanted)
 	if err != nil || strings.HasPrefix(wants, "not ") {
 		return ""
 	}
-	switch reasontext.Attribute(r.Attribute) {
+	switch reasontext.AttributeName(r.Attribute) {
 	case "host":
 		host, port, err := net.SplitHostPort(got)
 		if err == nil && strings.Contains(strings.ToLower(wants), strconv.Quote(strings.ToLower(host))) {
@@ -66,7 +66,7 @@ func hint(r *authz.Reason) string {
 			return fmt.Sprintf("methods are case-sensitive: the policy lists %q, but clients send %q", lower, got)
 		}
 	case "source principal":
-		if strings.Contains(wants, `"spiffe://`+strings.TrimPrefix(got, spiffe)+`"`) {
+		if strings.Contains(wants, `"spiffe://`+strings.TrimPrefix(got, spiffePrefix)+`"`) {
 			return "the principal in the policy starts with spiffe://, so it never matches; remove the prefix, which " +
 				"Istio adds itself"
 		}

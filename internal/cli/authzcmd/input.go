@@ -15,22 +15,22 @@ import (
 )
 
 // input is the flags that say what to read.
-type input struct {
-	files     []string
-	namespace string
-	exclude   []string
-	excluded  []string // those of exclude that have left something out
-	verbose   bool
-	quiet     bool // the command decides which skipped files to warn about
-	variant   string
-	overlays  bool            // each that patches policies is a version
-	cache     *manifest.Cache // for a command that reads more than one input; nil for none
+type inputFlags struct {
+	files           []string
+	namespace       string
+	excludePatterns []string
+	matchedExcludes []string // those of exclude that have left something out
+	verbose         bool
+	quiet           bool // the command decides which skipped files to warn about
+	variant         string
+	buildOverlays   bool            // each that patches policies is a version
+	cache           *manifest.Cache // for a command that reads more than one input; nil for none
 }
 
-func (in *input) flags(c *cobra.Command) {
+func (in *inputFlags) register(c *cobra.Command) {
 	f := c.Flags()
 	f.StringArrayVarP(&in.files, "filename", "f", nil, `manifest file or directory, or "-" for standard input (repeatable)`)
-	f.StringArrayVar(&in.exclude, "exclude", nil, "path, name or glob pattern of files and directories to skip, such "+
+	f.StringArrayVar(&in.excludePatterns, "exclude", nil, "path, name or glob pattern of files and directories to skip, such "+
 		"as testdata or '*-staging.yaml' (repeatable)")
 	f.StringVar(&in.variant, "variant", "", "overlay or file to use when the input defines the same resources more than once, such as overlays/prod")
 	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace for resources that do not specify one")
@@ -39,30 +39,30 @@ func (in *input) flags(c *cobra.Command) {
 
 // also takes arguments that are no flags as further files, so that "lint policies/" and what a shell makes of "-f policies/*.yaml"
 // mean what they look like.
-func (in *input) also(args []string) { in.files = append(in.files, args...) }
+func (in *inputFlags) addFileArgs(args []string) { in.files = append(in.files, args...) }
 
 // noPolicies says that a verb that needs policies has none, and where they would come from.
-func noPolicies(set *manifest.Set, verb string) error {
+func noPoliciesError(set *manifest.Set, subcommand string) error {
 	if len(set.Chains) > 0 {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
-			"convert them with \"waypoint authz convert\"", verb)
+			"convert them with \"waypoint authz convert\"", subcommand)
 	}
-	if skipped := skippedFor(set); skipped.affectsResult() {
-		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.files())
+	if skipped := skippedInputFor(set); skipped.affectsResult() {
+		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.fileList())
 	}
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
 
 // load reads the input, and with -v says what of it was passed over. Objects in several versions are an error unless one is chosen.
-func (in *input) load(cmd *cobra.Command) (*manifest.Set, error) {
-	all, err := in.versions(cmd)
+func (in *inputFlags) load(cmd *cobra.Command) (*manifest.Set, error) {
+	all, err := in.loadVariants(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if len(all) > 1 {
 		var names []string
 		for _, v := range all {
-			names = append(names, v.Folder)
+			names = append(names, v.Dir)
 		}
 		return nil, fmt.Errorf("several overlays or environments in the input define the same resources; choose "+
 			"one with --variant:\n  %s", strings.Join(names, "\n  "))
@@ -71,49 +71,49 @@ func (in *input) load(cmd *cobra.Command) (*manifest.Set, error) {
 }
 
 // versions reads the input: one set for each version of its objects.
-func (in *input) versions(cmd *cobra.Command) ([]manifest.Version, error) {
+func (in *inputFlags) loadVariants(cmd *cobra.Command) ([]manifest.Variant, error) {
 	if len(in.files) == 0 {
 		return nil, errors.New("no input: specify files or directories with -f")
 	}
-	all, err := manifest.LoadVersions(in.files, manifest.Options{
-		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.exclude, Cache: in.cache, Repository: true, Overlays: in.overlays,
-		Kustomize: func(folder string) ([]byte, error) {
-			b, err := kustomize.Build(folder)
+	all, err := manifest.LoadVariants(in.files, manifest.Options{
+		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.excludePatterns, Cache: in.cache, Repository: true, BuildOverlays: in.buildOverlays,
+		Kustomize: func(dir string) ([]byte, error) {
+			b, err := kustomize.Build(dir)
 			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", folder, err)
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", dir, err)
 			}
 			return b, err
 		},
 	}, in.variant)
 	if err != nil {
-		return nil, in.explained(err)
+		return nil, in.annotateLoadError(err)
 	}
-	in.told(cmd, all[0].Set, all[1:])
+	in.printInputWarnings(cmd, all[0].Set, all[1:])
 	return all, nil
 }
 
 // told says what was made of the input.
-func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.Version) {
-	in.excluded = append(in.excluded, set.Excluded...)
-	if set.LeftOut > 0 && !in.verbose {
+func (in *inputFlags) printInputWarnings(cmd *cobra.Command, set *manifest.Set, others []manifest.Variant) {
+	in.matchedExcludes = append(in.matchedExcludes, set.MatchedExcludes...)
+	if set.OmittedCount > 0 && !in.verbose {
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
-			"valid Kubernetes resources: %d (use -v to list them)\n", set.LeftOut)
+			"valid Kubernetes resources: %d (use -v to list them)\n", set.OmittedCount)
 	}
 	if !in.quiet {
 		in.warnSkipped(cmd, set.Skipped)
 	}
-	in.twice(cmd, set)
-	unbuilt := slices.DeleteFunc(slices.Clone(set.Kustomized), func(folder string) bool {
-		return slices.ContainsFunc(others, func(v manifest.Version) bool { return v.Folder == folder && v.Built })
+	in.warnDuplicates(cmd, set)
+	unbuilt := slices.DeleteFunc(slices.Clone(set.UnbuiltKustomizations), func(dir string) bool {
+		return slices.ContainsFunc(others, func(v manifest.Variant) bool { return v.Dir == dir && v.IsBuiltOverlay })
 	})
-	for i, folder := range unbuilt {
-		if i == listed && !in.verbose {
+	for i, dir := range unbuilt {
+		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more directories were read without their kustomizations (use "+
-				"-v to list them)\n", len(unbuilt)-listed)
+				"-v to list them)\n", len(unbuilt)-maxListedItems)
 			break
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s was read without its kustomization, which modifies resources; to "+
-			"include it, use `kubectl kustomize %s | waypoint authz … -f -`\n", folder, folder)
+			"include it, use `kubectl kustomize %s | waypoint authz … -f -`\n", dir, dir)
 	}
 	if in.verbose {
 		for _, i := range set.Ignored {
@@ -123,18 +123,18 @@ func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.V
 }
 
 // loadAll is load where all input is read at once.
-func (in *input) loadAll(cmd *cobra.Command) (*manifest.Set, error) {
+func (in *inputFlags) loadAndCheck(cmd *cobra.Command) (*manifest.Set, error) {
 	set, err := in.load(cmd)
 	if err != nil {
 		return nil, err
 	}
-	return set, in.misspelt()
+	return set, in.checkExcludesMatched()
 }
 
 // misspelt returns an error for what is to be left out and is not there.
-func (in *input) misspelt() error {
-	for _, pattern := range in.exclude {
-		if !slices.Contains(in.excluded, pattern) {
+func (in *inputFlags) checkExcludesMatched() error {
+	for _, pattern := range in.excludePatterns {
+		if !slices.Contains(in.matchedExcludes, pattern) {
 			return fmt.Errorf("--exclude %s matches no file or directory in the input", pattern)
 		}
 	}
@@ -142,16 +142,16 @@ func (in *input) misspelt() error {
 }
 
 // explained says how many things are wrong, and of a folder how to do without some of its files.
-func (in *input) explained(err error) error {
+func (in *inputFlags) annotateLoadError(err error) error {
 	var all manifest.Errors
 	if errors.As(err, &all) && len(all) > 1 {
 		err = fmt.Errorf("the input has %d errors:\n%w", len(all), err)
 	}
-	isFolder := func(path string) bool {
+	isDir := func(path string) bool {
 		info, err := os.Stat(path)
 		return err == nil && info.IsDir()
 	}
-	if slices.ContainsFunc(all, (*manifest.Error).OfFolder) && slices.ContainsFunc(in.files, isFolder) {
+	if slices.ContainsFunc(all, (*manifest.Error).IsAvoidableByExclusion) && slices.ContainsFunc(in.files, isDir) {
 		err = fmt.Errorf("%w\nTo skip files in a directory, use --exclude with a path, name or pattern, such as "+
 			"--exclude testdata", err)
 	}
@@ -159,26 +159,26 @@ func (in *input) explained(err error) error {
 }
 
 // twice warns of objects that have several versions.
-func (in *input) twice(cmd *cobra.Command, set *manifest.Set) {
-	for i, t := range set.Twice {
-		if i == listed && !in.verbose {
+func (in *inputFlags) warnDuplicates(cmd *cobra.Command, set *manifest.Set) {
+	for i, t := range set.Conflicts {
+		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more resources have conflicting definitions (use -v to list "+
-				"them)\n", len(set.Twice)-listed)
+				"them)\n", len(set.Conflicts)-maxListedItems)
 			return
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.Taken)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.Consequence)
 	}
 }
 
 // choice is the flags that say for which chain of which waypoint.
-type choice struct {
-	manifest.Choice
-	version string
-	notes   *cobra.Command // whose standard error tells what was assumed
+type targetFlags struct {
+	manifest.TargetOptions
+	istioVersion string
+	cmd          *cobra.Command // whose standard error tells what was assumed
 }
 
-func (c *choice) flags(cmd *cobra.Command) {
-	c.notes = cmd
+func (c *targetFlags) register(cmd *cobra.Command) {
+	c.cmd = cmd
 	f := cmd.Flags()
 	f.StringVar(&c.For, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
 		"policies' only target)")
@@ -187,23 +187,23 @@ func (c *choice) flags(cmd *cobra.Command) {
 	f.BoolVar(&c.TCP, "tcp", false, "treat the traffic as plain TCP instead of HTTP")
 	f.StringSliceVar(&c.TrustDomains, "trust-domain", nil, "trust domain of the mesh, followed by its aliases "+
 		"(default: from MeshConfig, or cluster.local)")
-	f.StringVar(&c.version, "istio", "", "istiod version to emulate, such as 1.27 (default: the latest supported version)")
+	f.StringVar(&c.istioVersion, "istio", "", "istiod version to emulate, such as 1.27 (default: the latest supported version)")
 }
 
 // read checks the flags.
-func (c *choice) read() (err error) {
-	if c.Version, err = istio.ParseVersion(c.version); err != nil {
+func (c *targetFlags) parseIstioVersion() (err error) {
+	if c.Version, err = istio.ParseVersion(c.istioVersion); err != nil {
 		return fmt.Errorf("--istio: %w", err)
 	}
-	if known, ok := istio.TakenAs(c.version); ok {
-		fmt.Fprintf(c.notes.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n", c.version, known)
+	if known, ok := istio.TakenAs(c.istioVersion); ok {
+		fmt.Fprintf(c.cmd.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n", c.istioVersion, known)
 	}
 	return nil
 }
 
 // target finds the target, and tells what was assumed.
-func (c *choice) target(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
-	t, err := set.Target(c.Choice)
+func (c *targetFlags) resolveTarget(cmd *cobra.Command, set *manifest.Set) (manifest.Target, error) {
+	t, err := set.Target(c.TargetOptions)
 	for _, note := range t.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 	}

@@ -16,10 +16,10 @@ import (
 
 // lintRun is one run of waypoint authz lint.
 type lintRun struct {
-	input
-	disabled []string
-	rules    bool
-	output   string
+	inputFlags
+	disabledRules []string
+	showRules     bool
+	output        string
 }
 
 func lintCommand() *cobra.Command {
@@ -43,15 +43,15 @@ is invalid or has policies that could not be read.`,
   waypoint authz lint -f policies/ --disable path-bypass,host-port`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r.also(args)
-			r.overlays, r.quiet = true, true
-			collectSeldom(390 << 20) // hooks and CI jobs run it beside others: with what is not on the heap it stays below 500 MB
+			r.addFileArgs(args)
+			r.buildOverlays, r.quiet = true, true
+			reduceGCFrequency(390 << 20) // hooks and CI jobs run it beside others: with what is not on the heap it stays below 500 MB
 			return r.run(cmd)
 		},
 	}
-	r.input.flags(c)
-	c.Flags().StringSliceVar(&r.disabled, "disable", nil, "comma-separated lint rules to turn off")
-	c.Flags().BoolVar(&r.rules, "rules", false, "list the lint rules and exit")
+	r.inputFlags.register(c)
+	c.Flags().StringSliceVar(&r.disabledRules, "disable", nil, "comma-separated lint rules to turn off")
+	c.Flags().BoolVar(&r.showRules, "rules", false, "list the lint rules and exit")
 	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
 		"(workflow annotations) or gitlab (Code Quality)")
 	complete.Values(c, "output", "text", "json", "sarif", "github", "gitlab")
@@ -68,15 +68,15 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	switch {
 	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.output):
 		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.output)
-	case r.rules:
+	case r.showRules:
 		return listRules(cmd.OutOrStdout(), known)
 	}
-	for _, id := range r.disabled {
+	for _, id := range r.disabledRules {
 		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
 			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules", id)
 		}
 	}
-	findings, err := r.findings(cmd)
+	findings, err := r.collectFindings(cmd)
 	if err != nil {
 		return err
 	}
@@ -89,9 +89,9 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	case "sarif":
 		err = writeSARIF(cmd, findings)
 	case "gitlab":
-		err = writeQuality(cmd, findings)
+		err = writeGitLabReport(cmd, findings)
 	case "github":
-		writeAnnotations(cmd.OutOrStdout(), findings)
+		writeGitHubAnnotations(cmd.OutOrStdout(), findings)
 	default:
 		writeFindings(cmd.OutOrStdout(), findings)
 	}
@@ -99,33 +99,33 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 		return err
 	}
 	if slices.ContainsFunc(findings, isUnreadPolicy) {
-		return exit(exitError)
+		return exitStatus(exitError)
 	}
-	if lint.Failing(findings) > 0 {
-		return exit(exitDenied)
+	if lint.CountFailing(findings) > 0 {
+		return exitStatus(exitDenied)
 	}
 	return nil
 }
 
 // findings are those of all versions of the input's objects, each once.
-func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
-	all, err := r.versions(cmd)
+func (r *lintRun) collectFindings(cmd *cobra.Command) ([]lint.Finding, error) {
+	all, err := r.loadVariants(cmd)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.misspelt(); err != nil {
+	if err := r.checkExcludesMatched(); err != nil {
 		return nil, err
 	}
 	// Input that may have policies becomes a finding instead.
-	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.Skip) bool {
-		return k.Content != manifest.ContentOther
+	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.SkippedInput) bool {
+		return k.Impact != manifest.ImpactNone
 	}))
 	var out []lint.Finding
 	known := map[string]bool{}
 	policies := 0
 	for _, v := range all {
 		policies += len(v.Policies) + len(v.Authentications)
-		for _, f := range lint.Check(v.Set, lint.Options{Disabled: r.disabled, Several: len(all) > 1}) {
+		for _, f := range lint.Check(v.Set, lint.Options{Disabled: r.disabledRules, SeparateExamples: len(all) > 1}) {
 			if text := f.String(); !known[text] {
 				known[text] = true
 				out = append(out, f)
@@ -133,7 +133,7 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 		}
 	}
 	if policies == 0 && !slices.ContainsFunc(out, isUnreadPolicy) {
-		return nil, noPolicies(all[0].Set, "lint")
+		return nil, noPoliciesError(all[0].Set, "lint")
 	}
 	if len(all) > 1 {
 		lint.Sort(out)

@@ -20,7 +20,7 @@ import (
 )
 
 func migrateCommand() *cobra.Command {
-	var in input
+	var in inputFlags
 	var waypoint, directory, output string
 	c := &cobra.Command{
 		Use:   "migrate <path>…",
@@ -42,7 +42,7 @@ error.`,
 				return fmt.Errorf("invalid --output %q: must be text or json", output)
 			}
 			directory = cmp.Or(directory, in.namespace+"-migration")
-			in.also(args)
+			in.addFileArgs(args)
 			if _, err := os.Stat(directory); err == nil && isInside(directory, in.files) {
 				return fmt.Errorf("the output directory %s is part of the input; delete the directory or choose "+
 					"another with --output-dir", directory)
@@ -68,12 +68,12 @@ error.`,
 				writeMigration(cmd.OutOrStdout(), plan, differences, steps)
 			}
 			if err == nil && len(differences)+len(plan.Limitations) > 0 {
-				return exit(exitDenied)
+				return exitStatus(exitDenied)
 			}
 			return err
 		},
 	}
-	in.flags(c)
+	in.register(c)
 	c.Flags().Lookup("namespace").Usage = "namespace to migrate, and the namespace for resources that do not specify one"
 	c.Flags().StringVar(&waypoint, "waypoint", "waypoint", "name of the waypoint's Gateway, which is generated unless the input has it")
 	c.Flags().StringVar(&directory, "output-dir", "", `directory for the new manifests (default "NAMESPACE-migration")`)
@@ -94,8 +94,8 @@ func isInside(path string, roots []string) bool {
 	return false
 }
 
-func planMigration(cmd *cobra.Command, in *input, waypoint string) (*migrate.Plan, error) {
-	set, err := in.loadAll(cmd)
+func planMigration(cmd *cobra.Command, in *inputFlags, waypoint string) (*migrate.Plan, error) {
+	set, err := in.loadAndCheck(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func planMigration(cmd *cobra.Command, in *input, waypoint string) (*migrate.Pla
 		invalid = append(invalid, set.Policies[i].Validate(0))
 	}
 	if err := errors.Join(invalid...); err != nil {
-		return nil, set.Locate(err)
+		return nil, set.LocateErrors(err)
 	}
 	return migrate.New(set, in.namespace, waypoint)
 }
@@ -119,12 +119,12 @@ func planMigration(cmd *cobra.Command, in *input, waypoint string) (*migrate.Pla
 // a Service. A result that is based on part of the input would be unsafe.
 func requireCompleteInput(set *manifest.Set) error {
 	switch {
-	case skippedForMesh(set).affectsResult():
-		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead", skippedForMesh(set).files())
-	case len(set.Mistaken) > 0:
-		return fmt.Errorf("an invalid resource was skipped: %w", set.Mistaken[0])
-	case len(set.Kustomized) > 0:
-		return fmt.Errorf("%s was read without its kustomization; pass the output of kubectl kustomize instead", set.Kustomized[0])
+	case skippedInputForMesh(set).affectsResult():
+		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead", skippedInputForMesh(set).fileList())
+	case len(set.InvalidObjects) > 0:
+		return fmt.Errorf("an invalid resource was skipped: %w", set.InvalidObjects[0])
+	case len(set.UnbuiltKustomizations) > 0:
+		return fmt.Errorf("%s was read without its kustomization; pass the output of kubectl kustomize instead", set.UnbuiltKustomizations[0])
 	}
 	return nil
 }
@@ -162,7 +162,7 @@ type migrationStep struct {
 func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep) {
 	kubectl := func(args ...string) string {
 		for i, arg := range args {
-			args[i] = query.Quote(arg)
+			args[i] = query.ShellQuote(arg)
 		}
 		return "kubectl " + strings.Join(args, " ")
 	}
@@ -178,7 +178,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 				kubectl("wait", "-n", namespace, "--for=condition=Programmed", "gateway/"+plan.Waypoint),
 				kubectl("rollout", "status", "-n", namespace, "deployment/"+plan.Waypoint))
 		case migrate.ZtunnelFile:
-			add("Allow the waypoint ("+plan.Identity+") to connect to the pods.", apply)
+			add("Allow the waypoint ("+plan.WaypointIdentity+") to connect to the pods.", apply)
 		case migrate.StrictFile:
 			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have "+
 				"sidecars, so run the next steps immediately.", apply)

@@ -34,7 +34,7 @@ warns that its result may be incomplete.`,
 			if len(namespaces) == 0 {
 				return errors.New("no namespace specified; use -n")
 			}
-			history, err := server.read(cmd, namespaces, since)
+			history, err := server.readHistory(cmd, namespaces, since)
 			if err != nil {
 				return err
 			}
@@ -51,7 +51,7 @@ warns that its result may be incomplete.`,
 			return nil
 		},
 	}
-	server.flags(c)
+	server.register(c)
 	c.Flags().StringSliceVarP(&namespaces, "namespace", "n", nil, "namespace of the Services that were called (required, repeatable)")
 	c.Flags().Var(&since, "since", "how far back to read, such as 36h or 4w")
 	return c

@@ -53,11 +53,11 @@ func TestPrometheusCredentialsAndWarnings(t *testing.T) {
 		token = "--bearer-token-file=" + tempFile(t, "token", text)
 		expectAuthz(t, 2, `"warnings":["a store is down"]`, "observe", "-n", "shop", "--since", "1h", url, ca, token)
 	}
-	mesh := tempFile(t, "mesh.yaml", behindWaypoint+onlyWaypoint)
+	mesh := tempFile(t, "mesh.yaml", waypointMeshYAML+allowOnlyWaypointYAML)
 	expectAuthz(t, 2, `Prometheus warned "a store is down"`, "ready", "-f", mesh, "--stable-for", "1h", url, ca, token)
 }
 
-func TestCallsFormat(t *testing.T) {
+func TestSuggestReadsObservedCalls(t *testing.T) {
 	const window = `{"format":"gowaypoint.calls/v1","kind":"window","namespaces":["shop"]}` + "\n"
 	const call = `{"format":"gowaypoint.calls/v1","kind":"call","reporter":"waypoint","protocol":"http","source":"cluster.local/ns/web/sa/front",` +
 		`"namespace":"shop","service":"cart.shop.svc.cluster.local","count":7,"addedLater":true}` + "\n"

@@ -12,7 +12,7 @@ func ztunnelLog(client string) string {
 }
 
 // The pods' own proxies see the waypoint as the client, their own port, and as ztunnels no HTTP. That says nothing against what a waypoint has allowed.
-func TestLogsOfPods(t *testing.T) {
+func TestReplayAndSuggestWithPodProxyLogs(t *testing.T) {
 	const (
 		replay   = "replay -f m.yaml log"
 		readers  = ", rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET]}}]}]"
@@ -21,19 +21,19 @@ func TestLogsOfPods(t *testing.T) {
 		waypoint = "cluster.local/ns/shop/sa/waypoint"
 	)
 	log := func(text string, objects ...string) map[string]string {
-		return with(mesh(objects...), map[string]string{"log": text})
+		return mergeFiles(meshFiles(objects...), map[string]string{"log": text})
 	}
-	led := shop(useWaypoint) + service("cart", "")
-	askAll(t, []asking{
-		{"from the waypoint", log(ztunnelLog(waypoint), led, policy("p", forCart+readers)), replay, exitOK, "3 allowed"},
-		{"… whom the pods refuse", log(ztunnelLog(waypoint), led, policy("p", selectsCart+readers)), replay, exitDenied, "3 denied"},
-		{"before there is a waypoint", log(ztunnelLog(front), led, policy("p", forCart+readers)), replay, exitDenied, "the decision depends on the method"},
-		{"the Service's port", log(ztunnelLog(front), led, policy("p", forCart+", rules: [{to: [{operation: {ports: ['80']}}]}]")), replay, exitOK, "3 allowed"},
-		{"HTTP at a ztunnel", log(ztunnelLog(front), shop(ambient), service("cart", ""), policy("p", selectsCart+readers)), replay, exitDenied, "3 denied"},
-		{"the pods' port", log(inbound, shop(sidecars), cartPods(""), policy("p", selectsCart+", rules: [{to: [{operation: {ports: ['8080']}}]}]")), replay, exitOK, "1 allowed"},
-		{"a client's sidecar has an identity", log(outbound+`,"principal":null}`, shop(sidecars), service("cart", ""), policy("p", selectsCart+readers)), replay, exitDenied, "the decision depends on the client identity"},
+	withWaypoint := shopNamespaceYAML(useWaypointLabels) + serviceYAML("cart", "")
+	runCommandCases(t, []commandCase{
+		{"from the waypoint", log(ztunnelLog(waypoint), withWaypoint, policyYAML("p", cartTargetRef+readers)), replay, exitOK, "3 allowed"},
+		{"… whom the pods refuse", log(ztunnelLog(waypoint), withWaypoint, policyYAML("p", cartSelector+readers)), replay, exitDenied, "3 denied"},
+		{"before there is a waypoint", log(ztunnelLog(frontPrincipal), withWaypoint, policyYAML("p", cartTargetRef+readers)), replay, exitDenied, "the decision depends on the method"},
+		{"the Service's port", log(ztunnelLog(frontPrincipal), withWaypoint, policyYAML("p", cartTargetRef+", rules: [{to: [{operation: {ports: ['80']}}]}]")), replay, exitOK, "3 allowed"},
+		{"HTTP at a ztunnel", log(ztunnelLog(frontPrincipal), shopNamespaceYAML(ambientLabel), serviceYAML("cart", ""), policyYAML("p", cartSelector+readers)), replay, exitDenied, "3 denied"},
+		{"the pods' port", log(inbound, shopNamespaceYAML(sidecarInjectionLabel), cartDeploymentYAML(""), policyYAML("p", cartSelector+", rules: [{to: [{operation: {ports: ['8080']}}]}]")), replay, exitOK, "1 allowed"},
+		{"a client's sidecar has an identity", log(outbound+`,"principal":null}`, shopNamespaceYAML(sidecarInjectionLabel), serviceYAML("cart", ""), policyYAML("p", cartSelector+readers)), replay, exitDenied, "the decision depends on the client identity"},
 		{"what a sidecar sends is for pods", log(outbound + "}"), "suggest log", exitOK, "!targetRefs:"},
-		{"the waypoint is let in at the pods", log(ztunnelLog(waypoint), led), "suggest -f m.yaml log", exitOK, "matchLabels:"},
-		{"the selector of the Service", log(inbound, object("v1", "Service", "cart", "", "selector: {name: c}")), "suggest -f m.yaml log", exitOK, "name: c\n"},
+		{"the waypoint is let in at the pods", log(ztunnelLog(waypoint), withWaypoint), "suggest -f m.yaml log", exitOK, "matchLabels:"},
+		{"the selector of the Service", log(inbound, objectYAML("v1", "Service", "cart", "", "selector: {name: c}")), "suggest -f m.yaml log", exitOK, "name: c\n"},
 	})
 }

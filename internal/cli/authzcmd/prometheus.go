@@ -31,7 +31,7 @@ type prometheusFlags struct {
 // reports a slow query first and the query can be split.
 const queryTimeout = 3 * time.Minute
 
-func (p *prometheusFlags) flags(c *cobra.Command) {
+func (p *prometheusFlags) register(c *cobra.Command) {
 	// Fifteen minutes cover many scrapes, and a restart of Prometheus is not a gap.
 	p.step = model.Duration(15 * time.Minute)
 	f := c.Flags()
@@ -43,25 +43,25 @@ func (p *prometheusFlags) flags(c *cobra.Command) {
 }
 
 // read returns the history of the namespaces and shows its progress.
-func (p *prometheusFlags) read(cmd *cobra.Command, namespaces []string, since model.Duration) (*observe.History, error) {
-	server, err := p.client()
+func (p *prometheusFlags) readHistory(cmd *cobra.Command, namespaces []string, since model.Duration) (*observe.History, error) {
+	server, err := p.newClient()
 	if err != nil {
 		return nil, err
 	}
 	defer server.Client.CloseIdleConnections()
-	shown := 0
+	lastPercent := 0
 	return observe.Read(cmd.Context(), server, observe.Options{
 		Namespaces: namespaces, Now: time.Now(), Since: time.Duration(since), Step: time.Duration(p.step),
 		Progress: func(percent int) {
-			if percent < 100 && percent >= shown+20 {
-				shown = percent
+			if percent < 100 && percent >= lastPercent+20 {
+				lastPercent = percent
 				fmt.Fprintf(cmd.ErrOrStderr(), "reading metrics: %d%%\n", percent)
 			}
 		},
 	})
 }
 
-func (p *prometheusFlags) client() (*observe.Prometheus, error) {
+func (p *prometheusFlags) newClient() (*observe.Prometheus, error) {
 	u, err := url.Parse(p.url)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
 		// The value is not repeated, because it may contain a password.
@@ -108,7 +108,7 @@ func writeWindowWarnings(w io.Writer, window traffic.Window) {
 		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)
 	}
 	for i, gap := range window.Gaps {
-		if i == listed {
+		if i == maxListedItems {
 			fmt.Fprintf(w, "warning: the metrics have %d more gaps\n", len(window.Gaps)-i)
 			break
 		}

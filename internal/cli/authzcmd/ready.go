@@ -20,8 +20,8 @@ import (
 
 // readyRun is one run of "waypoint authz ready".
 type readyRun struct {
-	input
-	server           prometheusFlags
+	inputFlags
+	prometheus       prometheusFlags
 	stableFor, since model.Duration
 	ignoreCronJobs   []string
 	target, output   string
@@ -46,8 +46,8 @@ and otherwise 1.`,
 		Example: "  waypoint authz ready --prometheus http://localhost:9090 -f policies/ -f mesh/ --stable-for 7d",
 		RunE:    r.run,
 	}
-	r.input.flags(c)
-	r.server.flags(c)
+	r.inputFlags.register(c)
+	r.prometheus.register(c)
 	f := c.Flags()
 	f.Var(&r.stableFor, "stable-for", "required period with no missing metrics and no new callers")
 	f.Var(&r.since, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
@@ -60,14 +60,14 @@ and otherwise 1.`,
 }
 
 func (r *readyRun) run(cmd *cobra.Command, args []string) error {
-	r.also(args)
+	r.addFileArgs(args)
 	r.since = cmp.Or(r.since, 2*r.stableFor)
 	switch {
 	case r.output != "text" && r.output != "json":
 		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
-	case r.stableFor < r.server.step:
-		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.server.step)
-	case r.since < r.stableFor+r.server.step:
+	case r.stableFor < r.prometheus.step:
+		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.prometheus.step)
+	case r.since < r.stableFor+r.prometheus.step:
 		return errors.New("--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
 	}
 	if r.target != "" {
@@ -77,18 +77,18 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 		}
 		r.target = manifest.ObjectName(o)
 	}
-	policies, err := r.policies(cmd)
+	policies, err := r.loadPolicies(cmd)
 	if err != nil {
 		return err
 	}
-	history, err := r.server.read(cmd, observe.Namespaces(policies.Set), r.since)
+	history, err := r.prometheus.readHistory(cmd, observe.Namespaces(policies.Set), r.since)
 	if err != nil {
 		return err
 	}
 	check := observe.Check{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
 	results, unprotected := check.Run(history)
 	if r.target != "" {
-		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.For != r.target }), nil
+		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.Target != r.target }), nil
 	}
 	if len(results) == 0 {
 		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
@@ -110,15 +110,15 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	case err != nil:
 		return err
 	case has(observe.CannotTell):
-		return exit(exitError)
+		return exitStatus(exitError)
 	case has(observe.NotYet):
-		return exit(exitDenied)
+		return exitStatus(exitDenied)
 	}
 	return nil
 }
 
-func (r *readyRun) policies(cmd *cobra.Command) (*traffic.Policies, error) {
-	set, err := r.loadAll(cmd)
+func (r *readyRun) loadPolicies(cmd *cobra.Command) (*traffic.Replayer, error) {
+	set, err := r.loadAndCheck(cmd)
 	if err != nil {
 		return nil, err
 	}
@@ -126,25 +126,25 @@ func (r *readyRun) policies(cmd *cobra.Command) (*traffic.Policies, error) {
 		return nil, err
 	}
 	if len(set.Policies) == 0 {
-		return nil, noPolicies(set, "ready")
+		return nil, noPoliciesError(set, "ready")
 	}
 	observe.EnforceAll(set)
-	p := &traffic.Policies{Set: set}
-	if p.Paths, err = normalization(set, ""); err != nil {
+	p := &traffic.Replayer{Set: set}
+	if p.PathOptions, err = normalizationOptions(set, ""); err != nil {
 		return nil, err
 	}
-	return p, p.Check()
+	return p, p.Validate()
 }
 
 func writeReadiness(w io.Writer, results []observe.Result, notes []string) {
 	for _, result := range results {
-		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status, printable(result.For), result.Callers)
+		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status, quoteIfUnprintable(result.Target), result.Callers)
 		for _, reason := range result.Reasons {
-			fmt.Fprintf(w, "             %s\n", printable(reason.Message))
+			fmt.Fprintf(w, "             %s\n", quoteIfUnprintable(reason.Message))
 		}
 	}
 	fmt.Fprintln(w)
 	for _, note := range notes {
-		fmt.Fprintln(w, printable(note))
+		fmt.Fprintln(w, quoteIfUnprintable(note))
 	}
 }

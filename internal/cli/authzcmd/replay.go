@@ -18,23 +18,23 @@ import (
 
 // replayRun is one run of waypoint authz replay.
 type replayRun struct {
-	input
-	choice
-	logs
-	before []string
-	mode   string
-	pods   string
-	output string
+	inputFlags
+	targetFlags
+	logFlags
+	beforeFiles       []string
+	pathNormalization string
+	pods              string
+	output            string
 }
 
 // replayResult is the JSON that it prints.
 type replayResult struct {
 	*traffic.Report
 	// NotDecided are requests of which nothing can be said, by the reason.
-	NotDecided map[string]int `json:"notDecided,omitempty"`
-	Lines      int            `json:"lines"`
-	Unread     int            `json:"unread"`
-	Notes      []string       `json:"notes,omitempty"`
+	NotDecided    map[string]int `json:"notDecided,omitempty"`
+	Lines         int            `json:"lines"`
+	UnparsedLines int            `json:"unread"`
+	Notes         []string       `json:"notes,omitempty"`
 	// DryRun describes the requests if the dry-run policies were enforced. Its
 	// groups are the requests whose decision would change.
 	DryRun *traffic.Report `json:"dryRun,omitempty"`
@@ -72,12 +72,12 @@ if some are denied, changed or undecided, 2 on an error.`,
 		},
 		RunE: r.run,
 	}
-	r.input.flags(c)
-	r.choice.flags(c)
-	r.logs.flags(c)
-	c.Flags().StringArrayVar(&r.before, "before", nil, "file or directory with the previous policies to compare "+
+	r.inputFlags.register(c)
+	r.targetFlags.register(c)
+	r.logFlags.register(c)
+	c.Flags().StringArrayVar(&r.beforeFiles, "before", nil, "file or directory with the previous policies to compare "+
 		"against (repeatable)")
-	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
+	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
 	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text or json")
 	complete.Values(c, "output", "text", "json")
@@ -88,59 +88,59 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if r.output != "text" && r.output != "json" {
 		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
 	}
-	if err := r.choice.read(); err != nil {
+	if err := r.targetFlags.parseIstioVersion(); err != nil {
 		return err
 	}
-	after, err := r.policies(cmd, r.input)
+	after, err := r.loadPolicies(cmd, r.inputFlags)
 	if err != nil {
 		return err
 	}
-	var before *traffic.Policies
-	if len(r.before) > 0 {
-		old := r.input
-		old.files = r.before
-		if before, err = r.policies(cmd, old); err != nil {
+	var before *traffic.Replayer
+	if len(r.beforeFiles) > 0 {
+		old := r.inputFlags
+		old.files = r.beforeFiles
+		if before, err = r.loadPolicies(cmd, old); err != nil {
 			return err
 		}
 	}
-	r.excluded = after.Set.Excluded
+	r.matchedExcludes = after.Set.MatchedExcludes
 	if before != nil {
-		r.excluded = append(r.excluded, before.Set.Excluded...)
+		r.matchedExcludes = append(r.matchedExcludes, before.Set.MatchedExcludes...)
 	}
-	if err := r.misspelt(); err != nil {
+	if err := r.checkExcludesMatched(); err != nil {
 		return err
 	}
 	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
-	var enforced *traffic.Policies
+	var enforced *traffic.Replayer
 	if set := after.Set.WithDryRunsEnforced(); set != nil {
-		enforced = &traffic.Policies{Set: set, Choice: after.Choice, Pods: after.Pods, Paths: after.Paths}
+		enforced = &traffic.Replayer{Set: set, TargetOptions: after.TargetOptions, DefaultPodMode: after.DefaultPodMode, PathOptions: after.PathOptions}
 		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
 	}
 	others := 0
 	called := map[istio.Object]bool{} // The zero Object stands for an unknown target.
-	stats, err := r.logs.read(cmd, files, func(e *traffic.Entry) error {
-		if !after.Concerns(e) {
+	stats, err := r.logFlags.readLogs(cmd, files, func(e *traffic.Entry) error {
+		if !after.IsForTarget(e) {
 			others++
 			return nil
 		}
 		if len(after.Set.Skipped) > 0 || before != nil && len(before.Set.Skipped) > 0 {
-			o, _ := e.Object()
+			o, _ := e.ServiceObject()
 			called[o] = true
 		}
 		a, err := after.Decide(e)
-		var was *traffic.Answer
+		var previous *traffic.ReplayResult
 		if err == nil && before != nil {
-			var b traffic.Answer
+			var b traffic.ReplayResult
 			b, err = before.Decide(e)
-			was = &b
+			previous = &b
 		}
 		if err == nil && enforced != nil {
-			var b traffic.Answer
+			var b traffic.ReplayResult
 			if b, err = enforced.Decide(e); err == nil {
 				out.DryRun.Add(e, &a, b)
 			}
 		}
-		if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
+		if policyErrs := (manifest.Errors)(nil); errors.As(err, &policyErrs) {
 			return err // a mistake in the policies
 		}
 		if err != nil {
@@ -151,7 +151,7 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			}
 			return nil //nolint:nilerr // it is counted
 		}
-		out.Add(e, was, a)
+		out.Add(e, previous, a)
 		return nil
 	})
 	if err != nil {
@@ -160,19 +160,19 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if others == stats.Entries {
 		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
 	}
-	out.Done()
+	out.SortGroups()
 	if out.DryRun != nil {
-		out.DryRun.Done()
+		out.DryRun.SortGroups()
 	}
-	targets := targetsOf(r.For, r.namespace)
+	targets := parseTargetFlag(r.For, r.namespace)
 	if r.For == "" && !called[istio.Object{}] {
 		targets = slices.Collect(maps.Keys(called))
 	}
-	out.SkippedInput = skippedFor(after.Set, targets...)
+	out.SkippedInput = skippedInputFor(after.Set, targets...)
 	if before != nil {
-		out.SkippedInput = append(out.SkippedInput, skippedFor(before.Set, targets...)...)
+		out.SkippedInput = append(out.SkippedInput, skippedInputFor(before.Set, targets...)...)
 	}
-	out.Lines, out.Unread, out.Notes = stats.Lines, stats.Unread, after.Notes
+	out.Lines, out.UnparsedLines, out.Notes = stats.Lines, stats.UnparsedLines, after.Notes
 	if others > 0 {
 		out.Notes = append(out.Notes, fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
 	}
@@ -181,47 +181,47 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			return err
 		}
 	} else {
-		out.write(cmd.OutOrStdout(), before != nil)
-		out.SkippedInput.write(cmd.OutOrStdout(), "")
+		out.writeText(cmd.OutOrStdout(), before != nil)
+		out.SkippedInput.writeIncompleteNotice(cmd.OutOrStdout(), "")
 		for _, note := range out.Notes {
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 		}
 	}
-	told(cmd.ErrOrStderr(), stats)
+	writeLogWarnings(cmd.ErrOrStderr(), stats)
 	if out.SkippedInput.affectsResult() {
-		return exit(exitError)
+		return exitStatus(exitError)
 	}
-	if len(out.Groups)+len(out.NotDecided)+out.Unread > 0 {
-		return exit(exitDenied)
+	if len(out.Groups)+len(out.NotDecided)+out.UnparsedLines > 0 {
+		return exitStatus(exitDenied)
 	}
 	return nil
 }
 
 // policies reads one side.
-func (r *replayRun) policies(cmd *cobra.Command, in input) (*traffic.Policies, error) {
+func (r *replayRun) loadPolicies(cmd *cobra.Command, in inputFlags) (*traffic.Replayer, error) {
 	set, err := in.load(cmd)
 	if err != nil {
 		return nil, err
 	}
 	if len(set.Policies) == 0 {
-		return nil, noPolicies(set, "replay")
+		return nil, noPoliciesError(set, "replay")
 	}
-	flags := subjectFlags{pods: r.pods}
-	p := &traffic.Policies{Set: set, Choice: r.Choice}
-	p.Choice.Namespace = in.namespace
-	if p.Pods, err = flags.podMode(); err != nil {
+	flags := evalFlags{pods: r.pods}
+	p := &traffic.Replayer{Set: set, TargetOptions: r.TargetOptions}
+	p.TargetOptions.Namespace = in.namespace
+	if p.DefaultPodMode, err = flags.podMode(); err != nil {
 		return nil, err
 	}
-	if p.Paths, err = normalization(set, r.mode); err != nil {
+	if p.PathOptions, err = normalizationOptions(set, r.pathNormalization); err != nil {
 		return nil, err
 	}
-	return p, p.Check()
+	return p, p.Validate()
 }
 
 // shown is how many groups are listed.
-const shown = 50
+const maxGroupsShown = 50
 
-func (r *replayResult) write(w io.Writer, compared bool) {
+func (r *replayResult) writeText(w io.Writer, compared bool) {
 	total := r.Allowed + r.Denied + r.Unknown
 	word := "requests"
 	if total == 1 {
@@ -236,8 +236,8 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 		fmt.Fprintln(w, "no decisions changed")
 	}
 	for i, g := range r.Groups {
-		if i == shown {
-			rest := r.More
+		if i == maxGroupsShown {
+			rest := r.UngroupedCount
 			for _, g := range r.Groups[i:] {
 				rest += g.Count
 			}
@@ -249,7 +249,7 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 	if !compared && r.Allowed > 0 {
 		fmt.Fprintln(w, "\nAllowed by")
 		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int { return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b)) })
-		for _, rule := range by[:min(len(by), shown)] {
+		for _, rule := range by[:min(len(by), maxGroupsShown)] {
 			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
 				"is no ALLOW policy"))
 		}
@@ -257,8 +257,8 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 	r.writeDryRun(w)
 	if len(r.NotDecided) > 0 {
 		fmt.Fprintln(w, "\nNot evaluated")
-		for _, why := range slices.Sorted(maps.Keys(r.NotDecided)) {
-			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[why], why)
+		for _, cause := range slices.Sorted(maps.Keys(r.NotDecided)) {
+			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[cause], cause)
 		}
 	}
 }
@@ -278,42 +278,42 @@ func (r *replayResult) writeDryRun(w io.Writer) {
 		fmt.Fprintf(w, ", %d undecided", d.Unknown)
 	}
 	fmt.Fprintln(w)
-	for _, g := range d.Groups[:min(len(d.Groups), shown)] {
+	for _, g := range d.Groups[:min(len(d.Groups), maxGroupsShown)] {
 		writeGroup(w, g)
 	}
-	if len(d.Groups) > shown {
+	if len(d.Groups) > maxGroupsShown {
 		fmt.Fprintln(w, "\nand more groups (use -o json to see them)")
 	}
 }
 
 func writeGroup(w io.Writer, g *traffic.Group) {
-	change := string(g.Verdict)
+	change := string(g.Decision)
 	if g.Before != "" {
 		change = string(g.Before) + " -> " + change
 	}
-	what := "a connection"
-	if g.Summary {
-		what = "calls"
+	description := "a connection"
+	if g.FromMetrics {
+		description = "calls"
 	}
 	if g.Method != "" {
-		what = g.Method + " " + g.Path
+		description = g.Method + " " + g.Path
 	}
-	fmt.Fprintf(w, "\n%6d  %s  %s", g.Count, change, printable(what))
+	fmt.Fprintf(w, "\n%6d  %s  %s", g.Count, change, quoteIfUnprintable(description))
 	if g.Service != "" {
-		fmt.Fprintf(w, " to %s", printable(g.Service))
+		fmt.Fprintf(w, " to %s", quoteIfUnprintable(g.Service))
 	}
 	if g.Client != "" {
-		fmt.Fprintf(w, " from %s", printable(g.Client))
+		fmt.Fprintf(w, " from %s", quoteIfUnprintable(g.Client))
 	}
-	if g.Failed > 0 {
-		fmt.Fprintf(w, " (%d also failed in the log)", g.Failed)
+	if g.FailedCount > 0 {
+		fmt.Fprintf(w, " (%d also failed in the log)", g.FailedCount)
 	}
 	fmt.Fprintln(w)
-	why := g.Why
-	if g.Verdict == traffic.Unknown {
-		why = "the decision depends on the " + why
+	cause := g.Reason
+	if g.Decision == traffic.Unknown {
+		cause = "the decision depends on the " + cause
 	}
-	if why != "" {
-		fmt.Fprintf(w, "        %s\n", why)
+	if cause != "" {
+		fmt.Fprintf(w, "        %s\n", cause)
 	}
 }

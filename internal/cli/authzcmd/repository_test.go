@@ -5,54 +5,54 @@ import (
 	"testing"
 )
 
-func with(files, more map[string]string) map[string]string {
+func mergeFiles(files, more map[string]string) map[string]string {
 	out := maps.Clone(files)
 	maps.Copy(out, more)
 	return out
 }
 
 // What no policy rests on may be as it likes.
-func TestMistakesBesidePolicies(t *testing.T) {
-	good := mesh(policy("d", forCart+denyAll))
-	broken := with(good, map[string]string{
-		"old.yaml":        object("apps/v1beta1", "Deployment", "old", "", ""),
-		"typo.yaml":       object("apps/v1", "StatefulSet", "db", "", "selector: {}, replica: 1"),
-		"ports.yaml":      object("v1", "Service", "billing", "", "ports: [{port: $PORT}]"),
-		"istio.yaml":      object("install.istio.io/v1alpha2", "IstioOperator", "old", "", "meshConfig: {}"),
-		"ytt.yaml":        policy("p", "") + "#@ if data.values.open:\ntypo: #@ data.values.rules\n",
+func TestInvalidUnrelatedResourcesAreSkipped(t *testing.T) {
+	good := meshFiles(policyYAML("d", cartTargetRef+denyAllSpec))
+	broken := mergeFiles(good, map[string]string{
+		"old.yaml":        objectYAML("apps/v1beta1", "Deployment", "old", "", ""),
+		"typo.yaml":       objectYAML("apps/v1", "StatefulSet", "db", "", "selector: {}, replica: 1"),
+		"ports.yaml":      objectYAML("v1", "Service", "billing", "", "ports: [{port: $PORT}]"),
+		"istio.yaml":      objectYAML("install.istio.io/v1alpha2", "IstioOperator", "old", "", "meshConfig: {}"),
+		"ytt.yaml":        policyYAML("p", "") + "#@ if data.values.open:\ntypo: #@ data.values.rules\n",
 		"debug/dump.json": `{"configs": [{"@type": "type.googleapis.com/envoy.admin.v3.ListenersConfigDump", "dynamic_listeners": [{"active_state": {"listener": {"filter_chains": [{}]}}}]}]}`,
-		"release.yaml":    object("helm.toolkit.fluxcd.io/v9", "HelmRelease", "db", "", ""),
+		"release.yaml":    objectYAML("helm.toolkit.fluxcd.io/v9", "HelmRelease", "db", "", ""),
 	})
-	askAll(t, []asking{
+	runCommandCases(t, []commandCase{
 		{"they are left out", broken, "check .", exitDenied, "shop/d"},
 		{"but not for who asks about them", broken, "check . --for Service/shop/billing", exitError, ""},
 		{"nor if they are named", broken, "check m.yaml typo.yaml", exitError, ""},
-		{"a Service of a policy", with(good, map[string]string{"s.yaml": service("cart", "typo: 1, ")}), "check .", exitError, ""},
-		{"a waypoint", with(good, map[string]string{"w.yaml": gateway("waypoint", "istio-waypoint, typo: 1", "")}), "check .", exitError, ""},
-		{"a policy", with(good, map[string]string{"p.yaml": policy("p", "typo: 1")}), "check .", exitError, ""},
+		{"a Service of a policy", mergeFiles(good, map[string]string{"s.yaml": serviceYAML("cart", "typo: 1, ")}), "check .", exitError, ""},
+		{"a waypoint", mergeFiles(good, map[string]string{"w.yaml": gatewayYAML("waypoint", "istio-waypoint, typo: 1", "")}), "check .", exitError, ""},
+		{"a policy", mergeFiles(good, map[string]string{"p.yaml": policyYAML("p", "typo: 1")}), "check .", exitError, ""},
 	})
 }
 
 // An overlay that patches a policy is a version of it, and its patch is where findings are.
-func TestOverlays(t *testing.T) {
+func TestKustomizeOverlays(t *testing.T) {
 	repository := func(root, patches string) map[string]string {
 		return map[string]string{
 			root + "/base/kustomization.yaml": "resources: [p.yaml]\n",
-			root + "/base/p.yaml":             policy("p", forCart+", rules: [{to: [{operation: {paths: [/a]}}]}]"),
+			root + "/base/p.yaml":             policyYAML("p", cartTargetRef+", rules: [{to: [{operation: {paths: [/a]}}]}]"),
 			root + "/prod/kustomization.yaml": "resources: [../base]\nnamePrefix: prod-\n" + patches,
 		}
 	}
-	merged := with(repository("b", "patches: [{path: wider.yaml}]\n"), map[string]string{"b/prod/wider.yaml": policy("p", "rules: [{to: [{operation: {paths: [/b, c]}}]}]")})
+	merged := mergeFiles(repository("b", "patches: [{path: wider.yaml}]\n"), map[string]string{"b/prod/wider.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [/b, c]}}]}]")})
 	inline := repository("b", "patches:\n- target: {kind: AuthorizationPolicy}\n  patch: '- {op: add, path: /spec/rules/0/to/0/operation/paths/-, value: c}'\n")
-	askAll(t, []asking{
+	runCommandCases(t, []commandCase{
 		{"chosen by its folder", merged, "check b --variant prod --path /b", exitOK, "ALLOW: policy shop/prod-p"},
 		{"lint looks at it", merged, "lint b", exitDenied, "b/prod/wider.yaml:5: error"},
 		{"a patch in the kustomization", inline, "lint b/prod", exitDenied, "b/prod/kustomization.yaml:4: error"},
-		{"a patch that is added", with(merged, repository("a", "")), "diff a b", exitDenied, "with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from a client without an identity\n" +
+		{"a patch that is added", mergeFiles(merged, repository("a", "")), "diff a b", exitDenied, "with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from a client without an identity\n" +
 			"    before: no ALLOW policy matches\n    after:  shop/prod-p rules[0]"},
-		{"… and chosen", with(merged, repository("a", "")), "diff a b --variant prod", exitDenied, "shop/prod-p was changed"},
+		{"… and chosen", mergeFiles(merged, repository("a", "")), "diff a b --variant prod", exitDenied, "shop/prod-p was changed"},
 		{"one name in two namespaces", map[string]string{
-			"kustomization.yaml": "resources: [a.yaml, b.yaml]\nnamePrefix: x-\n", "a.yaml": policy("web/p", ""), "b.yaml": policy("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),
+			"kustomization.yaml": "resources: [a.yaml, b.yaml]\nnamePrefix: x-\n", "a.yaml": policyYAML("web/p", ""), "b.yaml": policyYAML("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),
 		}, "lint .", exitDenied, "b.yaml:5: error"},
 	})
 }

@@ -18,13 +18,13 @@ import (
 // requestFlags are the flags that say what is asked. They are those of query.Query.Args.
 type requestFlags struct {
 	query.Query
-	headers                         []string
-	metadata                        []string
-	token                           string
-	sourceIP, remoteIP, destination string
+	headers                           []string
+	metadata                          []string
+	token                             string
+	sourceIP, remoteIP, destinationIP string
 }
 
-func (r *requestFlags) flags(c *cobra.Command) {
+func (r *requestFlags) register(c *cobra.Command) {
 	f := c.Flags()
 	f.StringVar(&r.Source, "source", "", "client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
 		"without an identity)")
@@ -38,7 +38,7 @@ func (r *requestFlags) flags(c *cobra.Command) {
 	f.StringVar(&r.sourceIP, "source-ip", "", "IP address of the client")
 	f.StringVar(&r.remoteIP, "remote-ip", "", "original client IP from a trusted X-Forwarded-For header (default: "+
 		"--source-ip)")
-	f.StringVar(&r.destination, "destination-ip", "", "Service IP that the client connects to")
+	f.StringVar(&r.destinationIP, "destination-ip", "", "Service IP that the client connects to")
 	f.StringVar(&r.ServerName, "sni", "", "TLS server name (SNI) that the client sends")
 	f.StringArrayVar(&r.metadata, "metadata", nil, "Envoy filter metadata as FILTER=JSON, for "+
 		"experimental.envoy.filters conditions (repeatable)")
@@ -48,7 +48,7 @@ func (r *requestFlags) flags(c *cobra.Command) {
 var httpFlags = []string{"method", "path", "host", "scheme", "header", "jwt"}
 
 // read checks the flags and fills in the query; the token is read later.
-func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
+func (r *requestFlags) parseRequest(c *cobra.Command, tcp bool) error {
 	var errs []error
 	address := func(flag, text string, into *netip.Addr) {
 		if text == "" {
@@ -62,19 +62,19 @@ func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
 	}
 	address("source-ip", r.sourceIP, &r.SourceIP)
 	address("remote-ip", r.remoteIP, &r.RemoteIP)
-	address("destination-ip", r.destination, &r.DestinationIP)
+	address("destination-ip", r.destinationIP, &r.DestinationIP)
 	for _, line := range r.headers {
-		if err := r.header(line); err != nil {
+		if err := r.parseHeader(line); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	for _, text := range r.metadata {
-		if err := r.filterMetadata(text); err != nil {
+		if err := r.parseMetadata(text); err != nil {
 			errs = append(errs, err)
 		}
 	}
 	if !strings.HasPrefix(r.Path, "/") && r.Path != "*" && r.Method != "CONNECT" {
-		errs = append(errs, pathProblem(r.Path))
+		errs = append(errs, invalidPathError(r.Path))
 	}
 	if tcp {
 		for _, flag := range httpFlags {
@@ -87,7 +87,7 @@ func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
 }
 
 // pathProblem says what is wrong with a path without a slash at its start, and what was probably meant.
-func pathProblem(path string) error {
+func invalidPathError(path string) error {
 	if u, err := url.Parse(path); err == nil && u.Host != "" {
 		return fmt.Errorf("invalid --path %q: must not be a full URL; use --host %s --path %s", path, u.Host, cmp.Or(u.RequestURI(), "/"))
 	}
@@ -95,12 +95,12 @@ func pathProblem(path string) error {
 }
 
 // identityForm is that in which all identities of a mesh are.
-var identityForm = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
+var identityPattern = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 
 // oddities are about what was given and is probably not meant. Policies are asked with it all the same.
-func (r *requestFlags) oddities() []string {
+func (r *requestFlags) requestWarnings() []string {
 	var out []string
-	if id := strings.TrimPrefix(r.Source, spiffe); id != "" && !identityForm.MatchString(id) {
+	if id := strings.TrimPrefix(r.Source, spiffePrefix); id != "" && !identityPattern.MatchString(id) {
 		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected <trust "+
 			"domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.Source))
 	}
@@ -111,7 +111,7 @@ func (r *requestFlags) oddities() []string {
 	return out
 }
 
-func (r *requestFlags) header(line string) error {
+func (r *requestFlags) parseHeader(line string) error {
 	name, value, ok := strings.Cut(strings.TrimPrefix(line, ":"), ":")
 	if !ok || strings.TrimSpace(name) == "" {
 		return fmt.Errorf(`invalid --header %q: expected "name: value"`, line)
@@ -132,9 +132,9 @@ func (r *requestFlags) header(line string) error {
 	return nil
 }
 
-func (r *requestFlags) filterMetadata(text string) error {
+func (r *requestFlags) parseMetadata(text string) error {
 	filter, value, ok := strings.Cut(text, "=")
-	object, err := jwtsim.Object(value)
+	object, err := jwtsim.DecodeJSONObject(value)
 	if !ok || err != nil {
 		return fmt.Errorf("invalid --metadata %q: expected FILTER={…} with a JSON object", text)
 	}

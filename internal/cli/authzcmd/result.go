@@ -10,11 +10,11 @@ import (
 
 // result is what check and explain say, and its JSON form (-o json). The form is documented in docs/reference/policy-json-output.md: fields are added,
 // not renamed or removed.
-type result struct {
+type checkResult struct {
 	// Verdict is ALLOW, DENY, or DEPENDS where the input leaves open who enforces the policies and that matters.
-	Verdict string `json:"verdict"`
+	Decision string `json:"verdict"`
 	// Because is the verdict's reason as a sentence.
-	Because string `json:"because"`
+	Reason string `json:"because"`
 	// Status is the HTTP status of a refusal; 0 for a connection, which is closed.
 	Status int `json:"status,omitempty"`
 	// Details is what Envoy logs: the response code details, or the connection termination details.
@@ -22,35 +22,35 @@ type result struct {
 	// Policy that decided, if one matched.
 	Policy *policyRef `json:"policy,omitempty"`
 	// Nearest is the policy that came nearest to allowing a request which none allows.
-	Nearest *policyResult `json:"nearest,omitempty"`
+	ClosestRule *ruleResult `json:"nearest,omitempty"`
 	// Custom is the policy that hands the request to an extension provider, which has the last word: ALLOW then means that the
 	// other policies have nothing against it.
-	Custom *policyRef `json:"custom,omitempty"`
-	Audit  *policyRef `json:"audit,omitempty"`
+	CustomPolicy *policyRef `json:"custom,omitempty"`
+	AuditPolicy  *policyRef `json:"audit,omitempty"`
 	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps if their
 	// dry-run policies were enforced.
-	DryRunDeny  *dryRun     `json:"dryRunDeny,omitempty"`
-	DryRunAllow *dryRun     `json:"dryRunAllow,omitempty"`
-	For         subjectInfo `json:"for"`
-	Request     requestInfo `json:"request"`
-	Warnings    []string    `json:"warnings,omitempty"`
-	Notes       []string    `json:"notes,omitempty"`
+	DryRunDeny  *dryRunResult `json:"dryRunDeny,omitempty"`
+	DryRunAllow *dryRunResult `json:"dryRunAllow,omitempty"`
+	Target      targetInfo    `json:"for"`
+	Request     requestInfo   `json:"request"`
+	Warnings    []string      `json:"warnings,omitempty"`
+	Notes       []string      `json:"notes,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 	// By is the proxy that gives the verdict, where it is not the waypoint that For names.
-	By *proxyInfo `json:"by,omitempty"`
+	DecidedBy *proxyInfo `json:"by,omitempty"`
 	// Possibilities are the answers to what the input leaves open.
-	Possibilities []possibility `json:"possibilities,omitempty"`
+	Possibilities []possibleDecision `json:"possibilities,omitempty"`
 
 	// What follows is said by explain only.
-	Way         []passed      `json:"way,omitempty"` // all proxies, where there are several
-	Stages      []stageResult `json:"stages,omitempty"`
-	NotEnforced []skipped     `json:"notEnforcedHere,omitempty"` // policies, or parts of them ("rules[0]: …"), that do not count
-	Enforcement []enforcement `json:"enforcement,omitempty"`
+	Proxies     []proxyResult     `json:"way,omitempty"` // all proxies, where there are several
+	Stages      []stageResult     `json:"stages,omitempty"`
+	NotEnforced []unappliedPolicy `json:"notEnforcedHere,omitempty"` // policies, or parts of them ("rules[0]: …"), that do not count
+	Enforcement []enforcement     `json:"enforcement,omitempty"`
 }
 
 // depends is the verdict where there is none.
-const depends = "DEPENDS"
+const decisionDepends = "DEPENDS"
 
 // proxyInfo is a proxy that gives a verdict.
 type proxyInfo struct {
@@ -60,23 +60,23 @@ type proxyInfo struct {
 }
 
 // possibility is one of several answers.
-type possibility struct {
-	When    string        `json:"when"` // what has to be so
-	Verdict string        `json:"verdict"`
-	Because string        `json:"because"`
-	Policy  *policyRef    `json:"policy,omitempty"`
-	Nearest *policyResult `json:"nearest,omitempty"`
-	By      *proxyInfo    `json:"by,omitempty"`
-	Way     []passed      `json:"way,omitempty"`
+type possibleDecision struct {
+	Condition   string        `json:"when"` // what has to be so
+	Decision    string        `json:"verdict"`
+	Reason      string        `json:"because"`
+	Policy      *policyRef    `json:"policy,omitempty"`
+	ClosestRule *ruleResult   `json:"nearest,omitempty"`
+	DecidedBy   *proxyInfo    `json:"by,omitempty"`
+	Proxies     []proxyResult `json:"way,omitempty"`
 }
 
 // passed is a proxy on the way. One after a refusal says what it would have said.
-type passed struct {
-	By      proxyInfo     `json:"by"`
-	Verdict string        `json:"verdict"`
-	Because string        `json:"because"`
-	Request requestInfo   `json:"request"` // as this proxy sees it
-	Stages  []stageResult `json:"stages,omitempty"`
+type proxyResult struct {
+	Proxy    proxyInfo     `json:"by"`
+	Decision string        `json:"verdict"`
+	Reason   string        `json:"because"`
+	Request  requestInfo   `json:"request"` // as this proxy sees it
+	Stages   []stageResult `json:"stages,omitempty"`
 }
 
 // policyRef is a rule of a policy with its place.
@@ -92,10 +92,10 @@ type policyRef struct {
 
 // String is such as: ALLOW policy shop/get, rules[0] (policies.yaml:12).
 func (p *policyRef) String() string {
-	return p.Action + " policy " + p.short()
+	return p.Action + " policy " + p.shortString()
 }
 
-func (p *policyRef) short() string {
+func (p *policyRef) shortString() string {
 	s := p.Name
 	if p.Namespace != "" {
 		s = p.Namespace + "/" + s
@@ -109,17 +109,17 @@ func (p *policyRef) short() string {
 	return s
 }
 
-type dryRun struct {
-	Verdict string     `json:"verdict"`
-	Policy  *policyRef `json:"policy,omitempty"`
+type dryRunResult struct {
+	Decision string     `json:"verdict"`
+	Policy   *policyRef `json:"policy,omitempty"`
 }
 
-type subjectInfo struct {
-	Target   string `json:"target,omitempty"` // Service/shop/cart
-	Waypoint string `json:"waypoint,omitempty"`
-	Chain    string `json:"chain,omitempty"` // of a config_dump
-	Protocol string `json:"protocol"`        // HTTP or TCP
-	Paths    string `json:"pathNormalization,omitempty"`
+type targetInfo struct {
+	Target            string `json:"target,omitempty"` // Service/shop/cart
+	Waypoint          string `json:"waypoint,omitempty"`
+	Chain             string `json:"chain,omitempty"` // of a config_dump
+	Protocol          string `json:"protocol"`        // HTTP or TCP
+	PathNormalization string `json:"pathNormalization,omitempty"`
 }
 
 // requestInfo is the request as policies see it.
@@ -141,36 +141,36 @@ type requestInfo struct {
 
 // stageResult is one step: the policies of one action, in the order in which a waypoint asks.
 type stageResult struct {
-	Action   string         `json:"action"`
-	Provider string         `json:"provider,omitempty"`
-	DryRun   bool           `json:"dryRun,omitempty"`
-	Outcome  string         `json:"outcome"`
-	Reached  bool           `json:"reached"`
-	Policies []policyResult `json:"policies"`
-	Omitted  int            `json:"omitted,omitempty"` // rules that are not in Policies; --nearest
+	Action       string       `json:"action"`
+	Provider     string       `json:"provider,omitempty"`
+	DryRun       bool         `json:"dryRun,omitempty"`
+	Outcome      string       `json:"outcome"`
+	Reached      bool         `json:"reached"`
+	Policies     []ruleResult `json:"policies"`
+	OmittedRules int          `json:"omitted,omitempty"` // rules that are not in Policies; --nearest
 }
 
-type policyResult struct {
+type ruleResult struct {
 	policyRef
-	Matched bool     `json:"matched"`
-	Nearest bool     `json:"nearest,omitempty"`
-	Reasons []reason `json:"reasons,omitempty"`
+	Matched   bool          `json:"matched"`
+	IsClosest bool          `json:"nearest,omitempty"`
+	Reasons   []matchReason `json:"reasons,omitempty"`
 }
 
 // reason is one condition in the words of AuthorizationPolicy, or with AnyOf a choice of which one was enough.
-type reason struct {
-	Attribute string     `json:"attribute,omitempty"`
-	Wanted    string     `json:"wanted,omitempty"`
-	Got       string     `json:"got,omitempty"`
-	Fields    []string   `json:"fields,omitempty"` // of the rule, such as to[0].operation.methods
-	Line      int        `json:"line,omitempty"`
-	AnyOf     [][]reason `json:"anyOf,omitempty"`
+type matchReason struct {
+	Attribute string          `json:"attribute,omitempty"`
+	Wanted    string          `json:"wanted,omitempty"`
+	Got       string          `json:"got,omitempty"`
+	Fields    []string        `json:"fields,omitempty"` // of the rule, such as to[0].operation.methods
+	Line      int             `json:"line,omitempty"`
+	AnyOf     [][]matchReason `json:"anyOf,omitempty"`
 }
 
-type skipped struct {
+type unappliedPolicy struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
-	Why       string `json:"why"`
+	Reason    string `json:"why"`
 	File      string `json:"file,omitempty"`
 	Line      int    `json:"line,omitempty"`
 }
@@ -184,7 +184,7 @@ func actionName(a authz.Action) string {
 }
 
 // ref finds the policy that a rule's name stands for.
-func (s *subject) ref(name string, source authz.Source, action string) *policyRef {
+func (s *evalContext) newPolicyRef(name string, source authz.Source, action string) *policyRef {
 	if source.IsZero() {
 		return &policyRef{Action: action, Name: name}
 	}
@@ -194,43 +194,43 @@ func (s *subject) ref(name string, source authz.Source, action string) *policyRe
 		if len(object.Spec.GetRules()) == 0 {
 			p.Rule, field = "", "spec"
 		}
-		place := object.At(field)
+		place := object.PlaceOf(field)
 		p.File, p.Line = place.File, place.Line
 	}
 	return p
 }
 
 // ruleCount is the attribute by which a policy without rules does not match.
-const ruleCount = "the number of rules"
+const ruleCountAttribute = "the number of rules"
 
 // noRules is how text output describes a reason whose attribute is ruleCount.
-const noRules = "the policy has no rules"
+const noRulesMessage = "the policy has no rules"
 
 // allowsNothing tells a policy without rules; nil is none.
-func (p *policyResult) allowsNothing() bool {
-	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCount
+func (p *ruleResult) allowsNothing() bool {
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCountAttribute
 }
 
 // reasons puts reasons into words, with the fields of the rule that they come from.
-func (s *subject) reasons(source authz.Source, list []authz.Reason) []reason {
-	var out []reason
+func (s *evalContext) matchReasons(source authz.Source, list []authz.Reason) []matchReason {
+	var out []matchReason
 	for _, r := range list {
 		if r.Attribute == "any" && r.AnyOf == nil { // istiod makes of a policy without rules one that matches nothing
-			return []reason{{Attribute: ruleCount, Wanted: "at least 1", Got: "0"}}
+			return []matchReason{{Attribute: ruleCountAttribute, Wanted: "at least 1", Got: "0"}}
 		}
 		if r.AnyOf != nil {
-			var any [][]reason
+			var any [][]matchReason
 			for _, alternative := range r.AnyOf {
-				any = append(any, s.reasons(source, alternative))
+				any = append(any, s.matchReasons(source, alternative))
 			}
-			out = append(out, reason{AnyOf: any})
+			out = append(out, matchReason{AnyOf: any})
 			continue
 		}
-		one := reason{Attribute: reasontext.Attribute(r.Attribute), Wanted: reasontext.Wanted(r.Attribute, r.Wanted), Got: reasontext.Got(r.Attribute, r.Got)}
+		one := matchReason{Attribute: reasontext.AttributeName(r.Attribute), Wanted: reasontext.FormatExpected(r.Attribute, r.Wanted), Got: reasontext.FormatActual(r.Attribute, r.Got)}
 		if object := s.set.Policy(source.Namespace, source.Name); object != nil && source.Rule < len(object.Spec.GetRules()) {
-			one.Fields = about(object.Spec.GetRules()[source.Rule], one.Attribute, one.Wanted)
+			one.Fields = fieldsForReason(object.Spec.GetRules()[source.Rule], one.Attribute, one.Wanted)
 			if len(one.Fields) > 0 {
-				one.Line = object.At(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.Fields[0])).Line
+				one.Line = object.PlaceOf(fmt.Sprintf("spec.rules[%d].%s", source.Rule, one.Fields[0])).Line
 			}
 		}
 		out = append(out, one)

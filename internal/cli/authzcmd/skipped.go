@@ -15,7 +15,7 @@ import (
 
 // skippedFile is an entry of "skippedInput" in the JSON output.
 type skippedFile struct {
-	manifest.Skip
+	manifest.SkippedInput
 	// AffectsResult is true if the result could be different with this input.
 	AffectsResult bool `json:"affectsResult"`
 	// Changed is set by diff if the input differs between the two sides.
@@ -29,32 +29,32 @@ type skippedInput []skippedFile
 
 // skippedFor returns the skipped input of a set for a result about the given
 // targets. Without targets, the result is about all policies.
-func skippedFor(set *manifest.Set, targets ...istio.Object) skippedInput {
+func skippedInputFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	var out skippedInput
 	for i := range set.Skipped {
 		k := &set.Skipped[i]
-		affects := len(targets) == 0 && k.Content >= manifest.ContentUnknown ||
+		affects := len(targets) == 0 && k.Impact >= manifest.ImpactUnknown ||
 			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.Affects(k, o) })
-		out = append(out, skippedFile{Skip: *k, AffectsResult: affects})
+		out = append(out, skippedFile{SkippedInput: *k, AffectsResult: affects})
 	}
 	return out
 }
 
 // skippedForMesh is skippedFor for a result that also depends on which proxies
 // serve each Service, such as generated policies. The set may be nil.
-func skippedForMesh(set *manifest.Set) skippedInput {
+func skippedInputForMesh(set *manifest.Set) skippedInput {
 	if set == nil {
 		return skippedInput{}
 	}
-	out := append(skippedInput{}, skippedFor(set)...)
+	out := append(skippedInput{}, skippedInputFor(set)...)
 	for i := range out {
-		out[i].AffectsResult = out[i].Content >= manifest.ContentTopology
+		out[i].AffectsResult = out[i].Impact >= manifest.ImpactTopology
 	}
 	return out
 }
 
 // targetsOf returns the target that --for names, or nil if it names none.
-func targetsOf(name, namespace string) []istio.Object {
+func parseTargetFlag(name, namespace string) []istio.Object {
 	o, err := manifest.ParseObjectIn(name, namespace)
 	if err != nil {
 		return nil
@@ -63,76 +63,76 @@ func targetsOf(name, namespace string) []istio.Object {
 }
 
 // decisive returns the entries that affect the result.
-func (s skippedInput) decisive() []manifest.Skip {
-	var out []manifest.Skip
+func (s skippedInput) affectingResult() []manifest.SkippedInput {
+	var out []manifest.SkippedInput
 	for i := range s {
 		if s[i].AffectsResult {
-			out = append(out, s[i].Skip)
+			out = append(out, s[i].SkippedInput)
 		}
 	}
 	return out
 }
 
-func (s skippedInput) affectsResult() bool { return len(s.decisive()) > 0 }
+func (s skippedInput) affectsResult() bool { return len(s.affectingResult()) > 0 }
 
 // files lists the files that affect the result, separated by commas.
-func (s skippedInput) files() string {
+func (s skippedInput) fileList() string {
 	var names []string
-	for _, k := range s.decisive() {
-		names = append(names, lint.OneLine(k.File))
+	for _, k := range s.affectingResult() {
+		names = append(names, lint.EscapeControlChars(k.File))
 	}
 	return strings.Join(slices.Compact(names), ", ")
 }
 
 // write names the files that affect the result in a line of text output. The
 // prefix turns the line into a comment where the output is YAML.
-func (s skippedInput) write(w io.Writer, prefix string) {
+func (s skippedInput) writeIncompleteNotice(w io.Writer, prefix string) {
 	if s.affectsResult() {
-		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.files())
+		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.fileList())
 	}
 }
 
 // err returns the error for exit code 2 if skipped input affects the result.
-func (s skippedInput) err() error {
+func (s skippedInput) exitErr() error {
 	if s.affectsResult() {
-		return exit(exitError)
+		return exitStatus(exitError)
 	}
 	return nil
 }
 
 // warnSkipped explains on standard error why each file was skipped.
-func (in *input) warnSkipped(cmd *cobra.Command, skipped []manifest.Skip) {
+func (in *inputFlags) warnSkipped(cmd *cobra.Command, skipped []manifest.SkippedInput) {
 	for i := range skipped {
-		if i == listed && !in.verbose {
+		if i == maxListedItems && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
-				len(skipped)-listed)
+				len(skipped)-maxListedItems)
 			return
 		}
 		k := &skipped[i]
-		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.OneLine(k.Place().String()+" "+k.Reason))
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.EscapeControlChars(k.Place().String()+" "+k.Reason))
 	}
 }
 
 // accountForSkipped turns the decision into DEPENDS if skipped input could
 // change it. Additional policies cannot override a matching DENY policy, and
 // additional DENY policies cannot override any denial.
-func (r *result) accountForSkipped(set *manifest.Set, target *manifest.Target) {
-	denied := r.Verdict == "DENY"
+func (r *checkResult) accountForSkipped(set *manifest.Set, target *manifest.Target) {
+	denied := r.Decision == "DENY"
 	explicit := denied && r.Policy != nil && r.Policy.Action == "DENY"
 	for i := range set.Skipped {
 		k := &set.Skipped[i]
-		stands := denied && k.OnlyDenies() || explicit && k.OnlyAdds()
+		isFinal := denied && k.OnlyDenies() || explicit && k.OnlyAddsPolicies()
 		r.SkippedInput = append(r.SkippedInput, skippedFile{
-			Skip: *k, AffectsResult: !stands && set.Affects(k, target.Object, target.Gateway),
+			SkippedInput: *k, AffectsResult: !isFinal && set.Affects(k, target.Object, target.Gateway),
 		})
 	}
-	if !r.SkippedInput.affectsResult() || r.Verdict == depends {
+	if !r.SkippedInput.affectsResult() || r.Decision == decisionDepends {
 		return
 	}
-	r.Possibilities = []possibility{{
-		When: "the skipped input changes nothing", Verdict: r.Verdict, Because: r.Because,
-		Policy: r.Policy, Nearest: r.Nearest, By: r.By,
+	r.Possibilities = []possibleDecision{{
+		Condition: "the skipped input changes nothing", Decision: r.Decision, Reason: r.Reason,
+		Policy: r.Policy, ClosestRule: r.ClosestRule, DecidedBy: r.DecidedBy,
 	}}
-	r.Verdict, r.Because = depends, "the decision depends on input that could not be read"
-	r.Status, r.Details, r.Policy, r.Nearest, r.Custom, r.By = 0, "", nil, nil, nil, nil
+	r.Decision, r.Reason = decisionDepends, "the decision depends on input that could not be read"
+	r.Status, r.Details, r.Policy, r.ClosestRule, r.CustomPolicy, r.DecidedBy = 0, "", nil, nil, nil, nil
 }

@@ -10,8 +10,8 @@ import (
 )
 
 // withVariable returns a policy for a Service that has a Flux variable.
-func withVariable(service, action string) string {
-	return policy("hosts", strings.Replace(forCart, "cart", service, 1)+", action: "+action+
+func policyWithFluxVariable(service, action string) string {
+	return policyYAML("hosts", strings.Replace(cartTargetRef, "cart", service, 1)+", action: "+action+
 		`, rules: [{to: [{operation: {hosts: ["admin.${DOMAIN}"]}}]}]`)
 }
 
@@ -27,31 +27,31 @@ spec:
 {{- end }}
 `
 
-const cartLog = `{"method":"GET","path":"/","code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",` +
+const cartAccessLog = `{"method":"GET","path":"/","code":200,"cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local",` +
 	`"principal":"spiffe://cluster.local/ns/web/sa/front"}` + "\n"
 
-func allowGet() string {
-	return policy("read", forCart+", rules: [{to: [{operation: {methods: [GET]}}]}]")
+func allowGetPolicy() string {
+	return policyYAML("read", cartTargetRef+", rules: [{to: [{operation: {methods: [GET]}}]}]")
 }
 
 func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 	for name, skipped := range map[string]map[string]string{
-		"variable":       {"p/hidden.yaml": withVariable("cart", "DENY")},
-		"variable in []": {"p/hidden.yaml": policy("hosts", forCart+", rules: [{to: [{operation: {hosts: [a.${DOMAIN}]}}]}]")},
+		"variable":       {"p/hidden.yaml": policyWithFluxVariable("cart", "DENY")},
+		"variable in []": {"p/hidden.yaml": policyYAML("hosts", cartTargetRef+", rules: [{to: [{operation: {hosts: [a.${DOMAIN}]}}]}]")},
 		"Helm":           {"p/chart/templates/hidden.yaml": helmPolicy},
 		"Jinja":          {"p/hidden.yaml.j2": helmPolicy},
-		"Helm values": {"p/hidden.yaml": object("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "",
+		"Helm values": {"p/hidden.yaml": objectYAML("helm.toolkit.fluxcd.io/v2", "HelmRelease", "app", "",
 			"values: {extraObjects: [{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy}]}")},
 		"patch of a remote base": {
 			"p/app/kustomization.yaml": "resources: [https://git.example/base]\npatches: [{path: hidden.yaml}]\n",
-			"p/app/hidden.yaml":        policy("remote", "action: DENY"),
+			"p/app/hidden.yaml":        policyYAML("remote", "action: DENY"),
 		},
 	} {
-		files := with(skipped, map[string]string{
-			"p/read.yaml": allowGet(), "old/read.yaml": allowGet(), "access.log": cartLog,
+		files := mergeFiles(skipped, map[string]string{
+			"p/read.yaml": allowGetPolicy(), "old/read.yaml": allowGetPolicy(), "access.log": cartAccessLog,
 			"cases.yaml": "cases: [{name: a, from: [nobody], to: [GET /], expect: allow}]\n",
 		})
-		var all []asking
+		var all []commandCase
 		for _, command := range []string{
 			"check p", "check p -o json", "explain p", "explain p -o json", "convert p", "convert p -o yaml",
 			"lint p", "lint p -o json", "lint p -o sarif", "lint p -o github", "lint p -o gitlab",
@@ -59,17 +59,17 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 			"test -f p cases.yaml", "replay -f p access.log", "replay -f p access.log -o json",
 			"replay -f old --before p access.log", "suggest -f p access.log", "suggest -f p access.log -o json",
 		} {
-			all = append(all, asking{name + "/" + command, files, command, exitError, "hidden.yaml"})
+			all = append(all, commandCase{name + "/" + command, files, command, exitError, "hidden.yaml"})
 		}
-		askAll(t, all)
+		runCommandCases(t, all)
 	}
 }
 
 // These subcommands print no partial result, because acting on one is unsafe.
 func TestReadyAndMigrateRejectSkippedInput(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "p/mesh.yaml", shop(sidecars)+service("cart", "")+allowGet())
-	writeFile(t, "p/hidden.yaml", withVariable("cart", "DENY"))
+	writeFile(t, "p/mesh.yaml", shopNamespaceYAML(sidecarInjectionLabel)+serviceYAML("cart", "")+allowGetPolicy())
+	writeFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
 	prometheus := httptest.NewServer(http.NotFoundHandler())
 	defer prometheus.Close()
 	for _, command := range []string{"migrate p -n shop", "ready -f p --prometheus " + prometheus.URL} {
@@ -85,10 +85,10 @@ func TestReadyAndMigrateRejectSkippedInput(t *testing.T) {
 
 func TestJUnitReportsSkippedInput(t *testing.T) {
 	t.Chdir(t.TempDir())
-	writeFile(t, "p/read.yaml", allowGet())
-	writeFile(t, "p/hidden.yaml", withVariable("cart", "DENY"))
+	writeFile(t, "p/read.yaml", allowGetPolicy())
+	writeFile(t, "p/hidden.yaml", policyWithFluxVariable("cart", "DENY"))
 	writeFile(t, "cases.yaml", "cases: [{name: a, from: [nobody], to: [GET /], expect: allow}]\n")
-	ask(t, "test", "-f", "p", "cases.yaml", "--junit", "report.xml")
+	runForStdout(t, "test", "-f", "p", "cases.yaml", "--junit", "report.xml")
 	report, err := os.ReadFile("report.xml")
 	if err != nil || !strings.Contains(string(report), `<error message="the results depend on p/hidden.yaml`) {
 		t.Errorf("report = %s, %v; want an error for the skipped file", report, err)
@@ -96,15 +96,17 @@ func TestJUnitReportsSkippedInput(t *testing.T) {
 }
 
 func TestSkippedInputThatCannotChangeTheDecision(t *testing.T) {
-	beside := func(text string) map[string]string { return with(mesh(allowGet()), map[string]string{"x.yaml": text}) }
-	askAll(t, []asking{
-		{"another Service", beside(withVariable("stock", "DENY")), "check . -o json", exitOK, `"affectsResult": false`},
-		{"another namespace", beside(strings.Replace(helmPolicy, "shop", "web", 1)), "check .", exitOK, "ALLOW"},
-		{"the root namespace", beside(strings.Replace(helmPolicy, "shop", "istio-system", 1)), "check .", exitError, "x.yaml"},
-		{"a DENY cannot allow", beside(withVariable("cart", "DENY")), "check . --method PUT", exitDenied, "DENY"},
-		{"an ALLOW can allow", beside(withVariable("cart", "ALLOW")), "check . --method PUT", exitError, "DEPENDS"},
-		{"a matching DENY stands", beside(withVariable("cart", "ALLOW") + policy("d", forCart+denyAll)), "check .", exitDenied, "shop/d"},
-		{"excluded", beside(withVariable("cart", "DENY")), "check . --exclude x.yaml", exitOK, "ALLOW"},
+	withExtraFile := func(text string) map[string]string {
+		return mergeFiles(meshFiles(allowGetPolicy()), map[string]string{"x.yaml": text})
+	}
+	runCommandCases(t, []commandCase{
+		{"another Service", withExtraFile(policyWithFluxVariable("stock", "DENY")), "check . -o json", exitOK, `"affectsResult": false`},
+		{"another namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "web", 1)), "check .", exitOK, "ALLOW"},
+		{"the root namespace", withExtraFile(strings.Replace(helmPolicy, "shop", "istio-system", 1)), "check .", exitError, "x.yaml"},
+		{"a DENY cannot allow", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --method PUT", exitDenied, "DENY"},
+		{"an ALLOW can allow", withExtraFile(policyWithFluxVariable("cart", "ALLOW")), "check . --method PUT", exitError, "DEPENDS"},
+		{"a matching DENY stands", withExtraFile(policyWithFluxVariable("cart", "ALLOW") + policyYAML("d", cartTargetRef+denyAllSpec)), "check .", exitDenied, "shop/d"},
+		{"excluded", withExtraFile(policyWithFluxVariable("cart", "DENY")), "check . --exclude x.yaml", exitOK, "ALLOW"},
 	})
 }
 
@@ -112,32 +114,32 @@ func TestDiffOfSkippedInput(t *testing.T) {
 	sides := func(common, a, b map[string]string) map[string]string {
 		out := map[string]string{}
 		for side, own := range map[string]map[string]string{"a/": a, "b/": b} {
-			for name, text := range with(common, own) {
+			for name, text := range mergeFiles(common, own) {
 				out[side+name] = text
 			}
 		}
 		return out
 	}
 	file := func(name, text string) map[string]string { return map[string]string{name: text} }
-	read := file("read.yaml", allowGet())
-	deny, allow := file("x.yaml", withVariable("cart", "DENY")), file("x.yaml", withVariable("cart", "ALLOW"))
-	chart := with(read, file("c/templates/p.yaml", helmPolicy))
+	read := file("read.yaml", allowGetPolicy())
+	deny, allow := file("x.yaml", policyWithFluxVariable("cart", "DENY")), file("x.yaml", policyWithFluxVariable("cart", "ALLOW"))
+	chart := mergeFiles(read, file("c/templates/p.yaml", helmPolicy))
 	values := func(text string) map[string]string { return file("c/values.yaml", text) }
 	domain := func(name string) map[string]string {
 		return file("vars.yaml", "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: vars}\ndata: {DOMAIN: "+name+"}\n")
 	}
 	listing := func(files string) map[string]string { return file("kustomization.yaml", "resources: ["+files+"]\n") }
-	askAll(t, []asking{
+	runCommandCases(t, []commandCase{
 		{"changed", sides(read, deny, allow), "diff a b -o markdown", exitError, "b/x.yaml changed"},
 		{"the only policy", sides(deny, nil, allow), "diff a b", exitError, "b/x.yaml changed"},
-		{"unchanged", sides(with(read, deny), nil, nil), "diff a b", exitOK, "!x.yaml"},
-		{"a change next to it", sides(with(read, deny), nil, file("d.yaml", policy("d", forCart+denyAll))), "diff a b", exitDenied, "x.yaml is unchanged"},
+		{"unchanged", sides(mergeFiles(read, deny), nil, nil), "diff a b", exitOK, "!x.yaml"},
+		{"a change next to it", sides(mergeFiles(read, deny), nil, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))), "diff a b", exitDenied, "x.yaml is unchanged"},
 		{"a value that it uses", sides(chart, values("policy: {action: DENY}"), values("policy: {action: ALLOW}")), "diff a b", exitError, "p.yaml changed"},
 		{"another value", sides(chart, values("image: v1"), values("image: v2")), "diff a b", exitOK, "!p.yaml"},
-		{"a variable that it uses", sides(with(read, deny), domain("a"), domain("b")), "diff a b", exitError, "x.yaml changed"},
+		{"a variable that it uses", sides(mergeFiles(read, deny), domain("a"), domain("b")), "diff a b", exitError, "x.yaml changed"},
 		{
 			"no longer listed",
-			sides(with(read, file("d.yaml", policy("d", forCart+denyAll))), listing("read.yaml, d.yaml"), listing("read.yaml")),
+			sides(mergeFiles(read, file("d.yaml", policyYAML("d", cartTargetRef+denyAllSpec))), listing("read.yaml, d.yaml"), listing("read.yaml")),
 			"diff a b", exitError, "d.yaml changed",
 		},
 	})
@@ -145,13 +147,13 @@ func TestDiffOfSkippedInput(t *testing.T) {
 
 func TestMissingGateway(t *testing.T) {
 	patch := "apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {name: edge}\n"
-	forEdge := strings.Replace(forWaypoint, "waypoint", "edge", 1)
-	sameNamespace := policy("same", "rules: [{from: [{source: {namespaces: [shop]}}]}]")
-	askAll(t, []asking{
-		{"not in the input", mesh(allowGet()), "check . --for Gateway/shop/edge", exitError, "!ALLOW"},
-		{"of an unknown class", mesh(sameNamespace, policy("all", forEdge+", rules: [{}]"), policy("d", "action: DENY, rules: [{}]")),
+	forEdge := strings.Replace(waypointTargetRef, "waypoint", "edge", 1)
+	sameNamespace := policyYAML("same", "rules: [{from: [{source: {namespaces: [shop]}}]}]")
+	runCommandCases(t, []commandCase{
+		{"not in the input", meshFiles(allowGetPolicy()), "check . --for Gateway/shop/edge", exitError, "!ALLOW"},
+		{"of an unknown class", meshFiles(sameNamespace, policyYAML("all", forEdge+", rules: [{}]"), policyYAML("d", "action: DENY, rules: [{}]")),
 			"check . --for Gateway/shop/edge", exitError, "if the Gateway is an ingress or egress gateway: DENY"},
-		{"a patch is not a waypoint", mesh(patch, shop(ambient), sameNamespace),
+		{"a patch is not a waypoint", meshFiles(patch, shopNamespaceYAML(ambientLabel), sameNamespace),
 			"check m.yaml --for Service/shop/cart --source cluster.local/ns/shop/sa/x", exitOK, "shop/same"},
 	})
 }

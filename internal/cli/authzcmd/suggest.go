@@ -13,10 +13,10 @@ import (
 )
 
 func suggestCommand() *cobra.Command {
-	var l logs
-	var in input
+	var l logFlags
+	var in inputFlags
 	var target, output string
-	var least int
+	var minCount int
 	var dryRun bool
 	c := &cobra.Command{
 		Use:   "suggest <access.log>…",
@@ -48,23 +48,23 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			if output != "text" && output != "json" {
 				return fmt.Errorf("invalid --output %q: must be text or json", output)
 			}
-			s := &traffic.Suggestion{Least: least}
+			s := &traffic.PolicyGenerator{MinRequests: minCount}
 			if target != "" {
 				var err error
-				if s.For, err = manifest.ParseObject(target); err != nil {
+				if s.DefaultService, err = manifest.ParseObject(target); err != nil {
 					return fmt.Errorf("--for: %w", err)
 				}
-				if s.For.Kind != "Service" {
+				if s.DefaultService.Kind != "Service" {
 					return fmt.Errorf("invalid --for %q: must be a Service", target)
 				}
 			}
 			if len(in.files) > 0 {
 				var err error
-				if s.Mesh, err = in.loadAll(cmd); err != nil {
+				if s.Mesh, err = in.loadAndCheck(cmd); err != nil {
 					return err
 				}
 			}
-			stats, err := l.read(cmd, files, func(e *traffic.Entry) error {
+			stats, err := l.readLogs(cmd, files, func(e *traffic.Entry) error {
 				s.Add(e)
 				return nil
 			})
@@ -72,37 +72,37 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				return err
 			}
 			policies := s.Policies()
-			told(cmd.ErrOrStderr(), stats)
-			if s.Identified {
-				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentifiedNote)
+			writeLogWarnings(cmd.ErrOrStderr(), stats)
+			if s.IdentifiedByAddress {
+				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentityByAddressNote)
 			}
 			for i := range policies {
 				policies[i].DryRun = dryRun
 			}
 			if len(policies) == 0 {
 				text := "cannot generate a policy: no request in the log is usable"
-				for why, n := range s.LeftOut {
-					text += fmt.Sprintf("\n  %d requests: %s", n, why)
+				for cause, n := range s.SkippedByReason {
+					text += fmt.Sprintf("\n  %d requests: %s", n, cause)
 				}
 				return errors.New(text)
 			}
-			skipped := skippedForMesh(s.Mesh)
+			skipped := skippedInputForMesh(s.Mesh)
 			if output == "json" {
-				out := map[string]any{"policies": policies, "leftOut": s.LeftOut, "unread": stats.Unread}
+				out := map[string]any{"policies": policies, "leftOut": s.SkippedByReason, "unread": stats.UnparsedLines}
 				if len(skipped) > 0 {
 					out["skippedInput"] = skipped
 				}
-				return cmp.Or(writeJSON(cmd, out), skipped.err())
+				return cmp.Or(writeJSON(cmd, out), skipped.exitErr())
 			}
-			skipped.write(cmd.OutOrStdout(), "# ")
-			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.LeftOut), skipped.err())
+			skipped.writeIncompleteNotice(cmd.OutOrStdout(), "# ")
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.SkippedByReason), skipped.exitErr())
 		},
 	}
-	l.flags(c)
-	in.flags(c)
+	l.register(c)
+	in.register(c)
 	c.Flags().StringVar(&target, "for", "", "destination for log entries that do not identify one, as "+
 		"Service/NAMESPACE/NAME")
-	c.Flags().IntVar(&least, "least", 0, "omit requests that occur fewer than this many times")
+	c.Flags().IntVar(&minCount, "least", 0, "omit requests that occur fewer than this many times")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "annotate the policies with istio.io/dry-run, so that they are not enforced")
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
 	complete.Values(c, "output", "text", "json")

@@ -23,10 +23,10 @@ import (
 )
 
 // Marker is a header of all requests that are sent: by it, logs and applications know them.
-const Marker = "x-waypoint-conformance"
+const MarkerHeader = "x-waypoint-conformance"
 
 // patience is how long an answer may take. A waypoint decides in less than a millisecond; an application that it asks may be slower.
-const patience = 10 * time.Second
+const requestTimeout = 10 * time.Second
 
 // Issuer gives out identities of the mesh. It is safe for concurrent use.
 type Issuer interface {
@@ -37,7 +37,7 @@ type Issuer interface {
 }
 
 // ErrNotOurs says that an identity cannot be had. Requests of such clients are not tried.
-var ErrNotOurs = errors.New("cannot obtain a client certificate")
+var ErrIdentityUnavailable = errors.New("cannot obtain a client certificate")
 
 // Client sends requests through a waypoint as the ztunnel of their client's node would.
 type Client struct {
@@ -63,7 +63,7 @@ func (c *Client) Close() {
 }
 
 // conn is the connection of a client, which all its tunnels share.
-func (c *Client) conn(ctx context.Context, identity string) (*h2.Conn, error) {
+func (c *Client) connFor(ctx context.Context, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn := c.conns[identity]; conn != nil && conn.CanOpen() {
@@ -95,29 +95,29 @@ func (c *Client) conn(ctx context.Context, identity string) (*h2.Conn, error) {
 }
 
 // answer is what a client sees of the waypoint's verdict.
-type answer struct {
-	head     bool // it has no body
-	status   int
-	upstream bool // an application was asked, or a connection to it tried
-	body     string
+type response struct {
+	isHEAD       bool // it has no body
+	status       int
+	fromUpstream bool // an application was asked, or a connection to it tried
+	body         string
 }
 
 // deniedBody is what Envoy and all that act as it say to a request that policy refuses.
 const deniedBody = "RBAC: access denied"
 
 // denied tells whether policy has refused the request: an application that says 403 itself is behind the waypoint.
-func (a *answer) denied() bool {
-	return a.status == http.StatusForbidden && !a.upstream && (a.head || strings.HasPrefix(a.body, deniedBody))
+func (a *response) isPolicyDenial() bool {
+	return a.status == http.StatusForbidden && !a.fromUpstream && (a.isHEAD || strings.HasPrefix(a.body, deniedBody))
 }
 
 // unread tells that the waypoint has refused the request for another reason, before any policy.
-func (a *answer) unread() bool {
-	return !a.upstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusRequestHeaderFieldsTooLarge)
+func (a *response) isRejectedBeforePolicy() bool {
+	return !a.fromUpstream && (a.status == http.StatusBadRequest || a.status == http.StatusUnauthorized || a.status == http.StatusRequestHeaderFieldsTooLarge)
 }
 
 // tunnel opens one to where a request goes.
-func (c *Client) tunnel(ctx context.Context, r *Request) (message.Conn, error) {
-	conn, err := c.conn(ctx, r.Query.Identity())
+func (c *Client) openTunnel(ctx context.Context, r *Request) (message.Conn, error) {
+	conn, err := c.connFor(ctx, r.Query.Identity())
 	if err != nil {
 		return nil, err
 	}
@@ -133,17 +133,17 @@ func (c *Client) tunnel(ctx context.Context, r *Request) (message.Conn, error) {
 }
 
 // ask sends a request and returns the answer's beginning.
-func (c *Client) ask(ctx context.Context, r *Request) (*answer, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *Client) sendRequest(ctx context.Context, r *Request) (*response, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	tunnel, err := c.tunnel(ctx, r)
+	tunnel, err := c.openTunnel(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 	t := hbone.NetConn(tunnel)
 	defer context.AfterFunc(ctx, func() { _ = t.Close() })()
 	defer func() { _ = t.Close() }() // the answer has been read, or there is none
-	if _, err := io.WriteString(t, lines(r)); err != nil {
+	if _, err := io.WriteString(t, formatRequest(r)); err != nil {
 		return nil, err
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(t), &http.Request{Method: r.Query.Method})
@@ -152,14 +152,14 @@ func (c *Client) ask(ctx context.Context, r *Request) (*answer, error) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody)))) // what counts has come, or is not there
-	return &answer{r.Query.Method == http.MethodHead, resp.StatusCode, resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body)}, nil
+	return &response{r.Query.Method == http.MethodHead, resp.StatusCode, resp.Header.Get("X-Envoy-Upstream-Service-Time") != "", string(body)}, nil
 }
 
 // lines is the request as it is sent: package http would put its path and its headers in order.
-func lines(r *Request) string {
+func formatRequest(r *Request) string {
 	q := &r.Query
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nX-Request-Id: %s%s\r\n", q.Method, q.Path, q.Host, Marker, r.ID, idPrefix, r.ID)
+	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n%s: %s\r\nX-Request-Id: %s%s\r\n", q.Method, q.Path, q.Host, MarkerHeader, r.ID, requestIDPrefix, r.ID)
 	for _, h := range q.Headers {
 		fmt.Fprintf(&b, "%s: %s\r\n", h.Name, h.Value)
 	}

@@ -54,14 +54,14 @@ func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) e
 }
 
 // configuration are the kinds that say what a waypoint has to enforce. A namespace's admin may not read all of them everywhere.
-var configuration = []string{
+var configResourceKinds = []string{
 	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services", "serviceentries.networking.istio.io",
 	"gateways.gateway.networking.k8s.io",
 }
 
 // Configuration is what a waypoint of a namespace has to enforce, as Kubernetes objects in JSON. notes say what could not be read.
 func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
-	for _, kind := range configuration {
+	for _, kind := range configResourceKinds {
 		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
 		if err != nil {
 			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
@@ -88,7 +88,7 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 }
 
 // Accounts are the service accounts that can be seen, as <namespace>/<name>.
-func (c *Cluster) Accounts(ctx context.Context, namespace string) ([]string, error) {
+func (c *Cluster) ServiceAccounts(ctx context.Context, namespace string) ([]string, error) {
 	list := []string{"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`}
 	b, err := c.Kubectl.Run(ctx, "", append(list, "--all-namespaces")...)
 	if err != nil {
@@ -98,13 +98,13 @@ func (c *Cluster) Accounts(ctx context.Context, namespace string) ([]string, err
 }
 
 // Identity is whom the pods of a waypoint prove to be, for Client.Identity: their service account is the Gateway's name unless somebody has chosen another.
-func (c *Cluster) Identity(ctx context.Context, namespace, gateway string) (string, error) {
+func (c *Cluster) WaypointIdentity(ctx context.Context, namespace, gateway string) (string, error) {
 	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o", "jsonpath={.spec.template.spec.serviceAccountName}")
 	return "ns/" + namespace + "/sa/" + cmp.Or(string(account), "default"), err
 }
 
 // Roots are the mesh's roots in PEM, which istiod puts into each namespace.
-func (c *Cluster) Roots(ctx context.Context, namespace string) ([]byte, error) {
+func (c *Cluster) RootCerts(ctx context.Context, namespace string) ([]byte, error) {
 	b, err := c.Kubectl.Run(ctx, "", "get", "configmap", "istio-ca-root-cert", "-n", namespace, "-o", "json")
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (c *Cluster) Roots(ctx context.Context, namespace string) ([]byte, error) {
 }
 
 // Token makes a token for istiod's CA.
-func (c *Cluster) Token(ctx context.Context, namespace, account string) (string, error) {
+func (c *Cluster) CreateToken(ctx context.Context, namespace, account string) (string, error) {
 	b, err := c.Kubectl.Run(ctx, "", "create", "token", account, "-n", namespace, "--audience", "istio-ca")
 	return strings.TrimSpace(string(b)), err
 }

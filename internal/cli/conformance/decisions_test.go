@@ -9,22 +9,22 @@ import (
 )
 
 // The waypoint tells of a request after its answer. The comparison waits for that, and no longer.
-func TestDecisionsAreAwaited(t *testing.T) {
+func TestUpdateResultsWaitsForLateReports(t *testing.T) {
 	for _, c := range []struct {
 		after time.Duration
 		want  Outcome
 	}{{time.Millisecond, Differs}, {2 * time.Second, Differs}, {time.Minute, Agrees}} {
 		synctest.Test(t, func(t *testing.T) {
-			d := &Decisions{by: map[string]*tap.Request{}}
+			d := &DecisionLog{requestsByKey: map[string]*tap.Request{}}
 			defer time.AfterFunc(c.after, func() {
 				d.mu.Lock()
 				defer d.mu.Unlock()
-				d.by[idPrefix+"a"] = &tap.Request{Policy: "shop/other"}
+				d.requestsByKey[requestIDPrefix+"a"] = &tap.Request{Policy: "shop/other"}
 			}).Stop()
-			results := []Result{{Request: Request{ID: "a", Decides: "shop/read"}, Outcome: Agrees}, {Request: Request{ID: "b"}, Outcome: Agrees}}
+			results := []Result{{Request: Request{ID: "a", MatchingPolicy: "shop/read"}, Outcome: Agrees}, {Request: Request{ID: "b"}, Outcome: Agrees}}
 			began := time.Now()
-			d.Compare(results)
-			if took := time.Since(began); results[0].Outcome != c.want || took > min(c.after, settled)+10*time.Millisecond {
+			d.UpdateResults(results)
+			if took := time.Since(began); results[0].Outcome != c.want || took > min(c.after, tapReportTimeout)+10*time.Millisecond {
 				t.Errorf("told after %v: %v after %v", c.after, results[0].Outcome, took)
 			}
 		})

@@ -23,30 +23,30 @@ import (
 )
 
 // lifetime of a certificate: longer than any run.
-const lifetime = time.Hour
+const certLifetime = time.Hour
 
 // Files are a CA's certificate and key, for meshes whose CA is a file: labs and tests.
-type Files struct {
+type FileIssuer struct {
 	ca   tls.Certificate
 	pool *x509.CertPool
 }
 
 // LoadFiles reads a CA in PEM.
-func LoadFiles(cert, key string) (*Files, error) {
+func LoadFileIssuer(cert, key string) (*FileIssuer, error) {
 	ca, err := tls.LoadX509KeyPair(cert, key)
 	if err != nil {
 		return nil, err
 	}
-	f := &Files{ca: ca, pool: x509.NewCertPool()}
+	f := &FileIssuer{ca: ca, pool: x509.NewCertPool()}
 	f.pool.AddCert(ca.Leaf)
 	return f, nil
 }
 
 // Pool has the CA.
-func (f *Files) Pool() *x509.CertPool { return f.pool }
+func (f *FileIssuer) Pool() *x509.CertPool { return f.pool }
 
 // Issue makes a certificate for any identity.
-func (f *Files) Issue(identity string) (tls.Certificate, error) {
+func (f *FileIssuer) Issue(identity string) (tls.Certificate, error) {
 	u, err := url.Parse(identity)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -60,7 +60,7 @@ func (f *Files) Issue(identity string) (tls.Certificate, error) {
 		return tls.Certificate{}, err
 	}
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial, URIs: []*url.URL{u}, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(lifetime),
+		SerialNumber: serial, URIs: []*url.URL{u}, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(certLifetime),
 		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
 	}, f.ca.Leaf, &key.PublicKey, f.ca.PrivateKey)
 	if err != nil {
@@ -70,7 +70,7 @@ func (f *Files) Issue(identity string) (tls.Certificate, error) {
 }
 
 // Istiod signs certificates as for the mesh's own pods: whoever has a service account's token has its identity.
-type Istiod struct {
+type IstiodIssuer struct {
 	Address    string // host:port of its port 15012
 	ServerName string // default istiod.istio-system.svc
 	// Token makes a token of a service account for the audience istio-ca. An error means that the caller may not have one.
@@ -79,22 +79,22 @@ type Istiod struct {
 }
 
 // Pool has the mesh's roots.
-func (i *Istiod) Pool() *x509.CertPool {
+func (i *IstiodIssuer) Pool() *x509.CertPool {
 	p := x509.NewCertPool()
 	p.AppendCertsFromPEM(i.Roots)
 	return p
 }
 
 // Issue has a certificate signed for a service account.
-func (i *Istiod) Issue(identity string) (tls.Certificate, error) {
+func (i *IstiodIssuer) Issue(identity string) (tls.Certificate, error) {
 	var none tls.Certificate
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 {
-		return none, fmt.Errorf("%w: %s is not a service account identity", ErrNotOurs, identity)
+		return none, fmt.Errorf("%w: %s is not a service account identity", ErrIdentityUnavailable, identity)
 	}
 	token, err := i.Token(parts[2], parts[4])
 	if err != nil {
-		return none, fmt.Errorf("%w: %w", ErrNotOurs, err)
+		return none, fmt.Errorf("%w: %w", ErrIdentityUnavailable, err)
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -119,10 +119,10 @@ func (i *Istiod) Issue(identity string) (tls.Certificate, error) {
 		return none, err
 	}
 	defer func() { _ = conn.Close() }()
-	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+token), patience)
+	ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(context.Background(), "authorization", "Bearer "+token), requestTimeout)
 	defer cancel()
 	resp, err := securityv1.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, &securityv1.IstioCertificateRequest{
-		Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), ValidityDuration: int64(lifetime / time.Second),
+		Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), ValidityDuration: int64(certLifetime / time.Second),
 	})
 	if err != nil {
 		return none, fmt.Errorf("istiod did not sign a certificate for %s: %w", identity, err)

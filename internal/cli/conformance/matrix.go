@@ -10,25 +10,25 @@ import (
 const MatrixPrefix = "conformance-"
 
 // clause is one field of a rule with one kind of value.
-type clause struct{ name, rule string }
+type matrixRule struct{ name, yaml string }
 
 // source, operation and condition write a rule with one field.
-func source(field, value string) string {
+func sourceRule(field, value string) string {
 	return fmt.Sprintf("from: [{source: {%s: [%q]}}]", field, value)
 }
 
-func operation(field, value string) string {
+func operationRule(field, value string) string {
 	return fmt.Sprintf("to: [{operation: {%s: [%q]}}]", field, value)
 }
 
-func condition(key, values, value string) string {
+func conditionRule(key, values, value string) string {
 	return fmt.Sprintf("when: [{key: %q, %s: [%q]}]", key, values, value)
 }
 
 // clauses are the fields of AuthorizationPolicy that a request over HTTP can be tried on, each with every kind of value that it takes.
-func clauses() []clause {
-	var all []clause
-	add := func(name, rule string) { all = append(all, clause{name, rule}) }
+func matrixRules() []matrixRule {
+	var all []matrixRule
+	add := func(name, rule string) { all = append(all, matrixRule{name, rule}) }
 	each := func(name string, values map[string]string, write func(value string) string) {
 		for _, kind := range []string{"exact", "prefix", "suffix", "any", "template", "templates"} {
 			if v := values[kind]; v != "" {
@@ -40,8 +40,8 @@ func clauses() []clause {
 		"principals": {"exact": "cluster.local/ns/web/sa/front", "prefix": "cluster.local/ns/web/*", "suffix": "*/sa/front", "any": "*"},
 		"namespaces": {"exact": "web", "prefix": "we*", "suffix": "*eb"},
 	} {
-		each(field, values, func(v string) string { return source(field, v) })
-		each("not-"+field, values, func(v string) string { return source(not(field), v) })
+		each(field, values, func(v string) string { return sourceRule(field, v) })
+		each("not-"+field, values, func(v string) string { return sourceRule(negatedField(field), v) })
 	}
 	for field, values := range map[string]map[string]string{
 		"hosts":   {"exact": "shop.example", "prefix": "shop.*", "suffix": "*.example", "any": "*"},
@@ -49,8 +49,8 @@ func clauses() []clause {
 		"methods": {"exact": "GET", "prefix": "PA*", "suffix": "*T", "any": "*"},
 		"paths":   {"exact": "/a/b", "prefix": "/a/*", "suffix": "*/b", "any": "*", "template": "/a/{*}/b", "templates": "/a/{**}"},
 	} {
-		each(field, values, func(v string) string { return operation(field, v) })
-		each("not-"+field, values, func(v string) string { return operation(not(field), v) })
+		each(field, values, func(v string) string { return operationRule(field, v) })
+		each("not-"+field, values, func(v string) string { return operationRule(negatedField(field), v) })
 	}
 	for name, of := range map[string]struct {
 		key    string
@@ -61,21 +61,21 @@ func clauses() []clause {
 		"source-namespace": {"source.namespace", map[string]string{"exact": "web"}},
 		"destination-port": {"destination.port", map[string]string{"exact": "80"}},
 	} {
-		each("when-"+name, of.values, func(v string) string { return condition(of.key, "values", v) })
-		each("when-not-"+name, of.values, func(v string) string { return condition(of.key, "notValues", v) })
+		each("when-"+name, of.values, func(v string) string { return conditionRule(of.key, "values", v) })
+		each("when-not-"+name, of.values, func(v string) string { return conditionRule(of.key, "notValues", v) })
 	}
-	add("both", source("namespaces", "web")+"\n    "+operation("methods", "GET"))
-	slices.SortFunc(all, func(a, b clause) int { return strings.Compare(a.name, b.name) }) // maps have no order
+	add("both", sourceRule("namespaces", "web")+"\n    "+operationRule("methods", "GET"))
+	slices.SortFunc(all, func(a, b matrixRule) int { return strings.Compare(a.name, b.name) }) // maps have no order
 	return all
 }
 
-func not(field string) string { return "not" + strings.ToUpper(field[:1]) + field[1:] }
+func negatedField(field string) string { return "not" + strings.ToUpper(field[:1]) + field[1:] }
 
 // Matrix writes Services and policies that try every field of AuthorizationPolicy, with every kind of value, for ALLOW and for DENY, and a policy that is
 // attached to the Gateway. The Services have no pods: what is let through gets 503, and nobody acts on it. At a port without HTTP a refusal would look the same.
 func Matrix(namespace, gateway string) string {
 	var out strings.Builder
-	for _, c := range clauses() {
+	for _, c := range matrixRules() {
 		for _, action := range []string{"ALLOW", "DENY"} {
 			name := MatrixPrefix + strings.ToLower(action) + "-" + c.name
 			fmt.Fprintf(&out, `apiVersion: v1
@@ -92,7 +92,7 @@ spec:
   rules:
   - %[5]s
 ---
-`, name, namespace, gateway, action, c.rule)
+`, name, namespace, gateway, action, c.yaml)
 		}
 	}
 	fmt.Fprintf(&out, `apiVersion: security.istio.io/v1
@@ -103,6 +103,6 @@ spec:
   action: DENY
   rules:
   - %[4]s
-`, MatrixPrefix, namespace, gateway, condition("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
+`, MatrixPrefix, namespace, gateway, conditionRule("request.headers[x-waypoint-conformance-gateway]", "values", "deny"))
 	return out.String()
 }

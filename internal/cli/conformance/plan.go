@@ -27,20 +27,20 @@ type Options struct {
 	// Services to ask for, as Service/<namespace>/<name>; none: all that the waypoint serves and a policy is about.
 	Services []string
 	// From is the address that the waypoint sees the client at.
-	From netip.Addr
+	SourceIP netip.Addr
 
 	// Probes are Services that may be sent anything, with * at the end all whose names begin so, Paths what may be asked of the others: a path, or with * at its end all that begin so.
 	// Everything allows all requests. What is in none of them is not sent: an application could act on it.
-	Probes, Paths []string
-	Everything    bool
+	ProbeServices, Paths []string
+	SendAll              bool
 
 	// Accounts are the service accounts that there are, as <namespace>/<name>; nil: any client can be had.
-	Accounts []string
+	ServiceAccounts []string
 
 	// Limit is the most requests for a Service; 0 is DefaultLimit.
 	Limit int
 	// Only, if not "", leaves the request with this ID.
-	Only string
+	OnlyID string
 }
 
 // DefaultLimit is some seconds of requests for a Service at the usual pace. What decides in another way comes first, so the rest repeats.
@@ -49,49 +49,49 @@ const DefaultLimit = 200
 const hbonePort = 15008
 
 // searched is how many requests are made before the most telling ones are chosen.
-const searched = 20_000
+const maxGeneratedRequests = 20_000
 
 // Request is one to send, or a connection without HTTP to open, and what has to come of it.
 type Request struct {
-	ID      string         `json:"id"` // the same as long as the request is
-	Service string         `json:"service"`
-	Address netip.AddrPort `json:"address"` // that the client dials: the Service's
-	Query   query.Query    `json:"-"`
-	Text    string         `json:"request"` // Query in words
-	Allowed bool           `json:"allowed"`
+	ID          string         `json:"id"` // the same as long as the request is
+	Service     string         `json:"service"`
+	Address     netip.AddrPort `json:"address"` // that the client dials: the Service's
+	Query       query.Query    `json:"-"`
+	Description string         `json:"request"` // Query in words
+	Allowed     bool           `json:"allowed"`
 	// Policy and Rule decide, or came nearest to allowing a request that none allows; "" if no policy is for it.
 	Policy string `json:"policy,omitempty"`
 	// Decides is the policy that matches, as <namespace>/<name>; "" if none does.
-	Decides string `json:"decides,omitempty"`
+	MatchingPolicy string `json:"decides,omitempty"`
 	// Why is the verdict's reason in a sentence.
-	Why string `json:"why"`
+	Reason string `json:"why"`
 }
 
 // LeftOut is what a plan does without.
-type LeftOut struct {
-	Service  string `json:"service"`
-	Why      string `json:"why"`
-	Requests int    `json:"requests"` // 0: all of the Service
+type Omission struct {
+	Service      string `json:"service"`
+	Reason       string `json:"why"`
+	RequestCount int    `json:"requests"` // 0: all of the Service
 }
 
 // Plan is what to ask a waypoint.
 type Plan struct {
-	Gateway  string    `json:"gateway"`
-	Requests []Request `json:"requests"`
-	LeftOut  []LeftOut `json:"leftOut,omitempty"`
+	Gateway   string     `json:"gateway"`
+	Requests  []Request  `json:"requests"`
+	Omissions []Omission `json:"leftOut,omitempty"`
 }
 
 // Make reads from the configuration what to ask. The same input gives the same plan.
-func Make(set *manifest.Set, o Options) (*Plan, error) {
+func NewPlan(set *manifest.Set, o Options) (*Plan, error) {
 	o.Limit = cmp.Or(o.Limit, DefaultLimit)
 	p := &Plan{Gateway: o.Gateway}
 	found := false
-	for _, service := range set.Candidates() {
+	for _, service := range set.CandidateTargets() {
 		name := manifest.ObjectName(service)
 		if service.Kind == "Gateway" || len(o.Services) > 0 && !slices.Contains(o.Services, name) {
 			continue
 		}
-		target, err := served(set, name, o.Gateway)
+		target, err := waypointTarget(set, name, o.Gateway)
 		if err != nil {
 			return nil, err
 		}
@@ -99,7 +99,7 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 			continue
 		}
 		found = true
-		if err := p.add(set, target, name, &o); err != nil {
+		if err := p.addService(set, target, name, &o); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
@@ -110,11 +110,11 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 	if !found {
 		return nil, fmt.Errorf("found no Service that uses waypoint %s and has a policy", o.Gateway)
 	}
-	if o.Only != "" {
-		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.Only })
-		if p.LeftOut = nil; len(p.Requests) == 0 {
+	if o.OnlyID != "" {
+		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.OnlyID })
+		if p.Omissions = nil; len(p.Requests) == 0 {
 			return nil, fmt.Errorf("no request has the ID %s; IDs change when the policies or the --path, --probe or "+
-				"--send-all flags change", o.Only)
+				"--send-all flags change", o.OnlyID)
 		}
 	}
 	return p, nil
@@ -122,8 +122,8 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 
 // served is what the waypoint that is asked decides by for a Service; nil if the way there does not lead through it. Where the configuration leaves open which
 // waypoint it is, it is this one.
-func served(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := proxypath.Options{Choice: manifest.Choice{For: name}, Exact: true}
+func waypointTarget(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
+	o := proxypath.Options{TargetOptions: manifest.TargetOptions{For: name}, SkipNameCheck: true}
 	plan, err := proxypath.Find(set, o)
 	if err != nil {
 		o.Waypoint = gateway
@@ -131,9 +131,9 @@ func served(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
 			return nil, err
 		}
 	}
-	for i := range plan.Ways {
-		for k := range plan.Ways[i].Proxies {
-			t := &plan.Ways[i].Proxies[k].Target
+	for i := range plan.Paths {
+		for k := range plan.Paths[i].Proxies {
+			t := &plan.Paths[i].Proxies[k].Target
 			if t.Workload != nil {
 				continue // the pods' own proxy
 			}
@@ -148,46 +148,46 @@ func served(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
 	return nil, nil //nolint:nilnil // as said
 }
 
-func (p *Plan) leaveOut(service, why string, requests int) {
-	for i := range p.LeftOut {
-		if l := &p.LeftOut[i]; l.Service == service && l.Why == why {
-			l.Requests += requests
+func (p *Plan) addOmission(service, reason string, requests int) {
+	for i := range p.Omissions {
+		if l := &p.Omissions[i]; l.Service == service && l.Reason == reason {
+			l.RequestCount += requests
 			return
 		}
 	}
-	p.LeftOut = append(p.LeftOut, LeftOut{service, why, requests})
+	p.Omissions = append(p.Omissions, Omission{service, reason, requests})
 }
 
 // judge decides for one Service as the waypoint should.
-type judge struct {
-	set      *manifest.Set
-	o        *Options
-	object   istio.Object
-	name     string // of it
-	vip      netip.Addr
-	paths    pathnorm.Options
-	policies []istio.Policy
-	trust    []string    // domains
-	chain    authz.Chain // of the ports that are asked
+type servicePlanner struct {
+	set          *manifest.Set
+	opts         *Options
+	object       istio.Object
+	name         string // of it
+	vip          netip.Addr
+	pathOptions  pathnorm.Options
+	policies     []istio.Policy
+	trustDomains []string    // domains
+	chain        authz.Chain // of the ports that are asked
 }
 
-func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
+func (p *Plan) addService(set *manifest.Set, target *manifest.Target, name string, o *Options) error {
 	if _, waypoint := set.Port(target.Object, hbonePort); waypoint {
 		return nil // a waypoint's own Service
 	}
-	j := &judge{
-		set: set, o: o, object: target.Object, name: name, vip: set.Address(target.Object), trust: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
+	j := &servicePlanner{
+		set: set, opts: o, object: target.Object, name: name, vip: set.Address(target.Object), trustDomains: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
 	if !j.vip.IsValid() {
-		p.leaveOut(name, "its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
+		p.addOmission(name, "its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
 		return nil
 	}
 	var err error
-	if j.paths, err = manifest.Normalization(set.PathNormalization()); err != nil {
+	if j.pathOptions, err = manifest.ParseNormalization(set.PathNormalization()); err != nil {
 		return err
 	}
 	if len(j.policies) == 0 {
-		p.leaveOut(name, "no policy applies to it", 0)
+		p.addOmission(name, "no policy applies to it", 0)
 		return nil
 	}
 	var http, tcp []uint16
@@ -200,19 +200,19 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 	}
 	as := target.Target
 	as.TCP = false
-	can, err := p.find(j, as, http)
+	candidates, err := p.generateRequests(j, as, http)
 	if err != nil {
 		return err
 	}
 	as.TCP = true
-	connections, err := p.find(j, as, tcp)
+	connections, err := p.generateRequests(j, as, tcp)
 	if err != nil {
 		return err
 	}
-	can = append(can, connections...)
-	chosen := choose(can, o.Limit)
-	if more := len(can) - len(chosen); more > 0 && o.Only == "" {
-		p.leaveOut(name, "they exceed --limit and repeat rules that other requests test", more)
+	candidates = append(candidates, connections...)
+	chosen := selectRequests(candidates, o.Limit)
+	if more := len(candidates) - len(chosen); more > 0 && o.OnlyID == "" {
+		p.addOmission(name, "they exceed --limit and repeat rules that other requests test", more)
 	}
 	for _, d := range chosen {
 		p.Requests = append(p.Requests, d.Request)
@@ -221,108 +221,108 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 }
 
 // find makes the requests for a Service's ports that speak HTTP, or with as.TCP for those that do not.
-func (p *Plan) find(j *judge, as istio.Target, ports []uint16) ([]decided, error) {
+func (p *Plan) generateRequests(j *servicePlanner, as istio.Target, ports []uint16) ([]candidateRequest, error) {
 	if len(ports) == 0 {
 		return nil, nil
 	}
 	rules, err := istio.Compile(j.policies, as)
 	if err != nil {
-		return nil, j.set.Locate(err)
+		return nil, j.set.LocateErrors(err)
 	}
 	if j.chain, err = rules.Chain(); err != nil {
 		return nil, err
 	}
-	found, err := witness.Of(j.policies, witness.Options{
-		Target: as, Paths: j.paths, Ports: ports, Limit: searched,
+	found, err := witness.Generate(j.policies, witness.Options{
+		Target: as, PathOptions: j.pathOptions, Ports: ports, Limit: maxGeneratedRequests,
 		Defaults: query.Query{
-			Source: j.trust[0] + "/ns/" + j.object.Namespace + "/sa/default", Method: "GET", Path: j.usualPath(),
-			Host: j.object.Name + "." + j.object.Namespace, Port: ports[0], SourceIP: j.o.From, RemoteIP: j.o.From, DestinationIP: j.vip,
+			Source: j.trustDomains[0] + "/ns/" + j.object.Namespace + "/sa/default", Method: "GET", Path: j.defaultPath(),
+			Host: j.object.Name + "." + j.object.Namespace, Port: ports[0], SourceIP: j.opts.SourceIP, RemoteIP: j.opts.SourceIP, DestinationIP: j.vip,
 		},
 	})
 	if err != nil {
 		return nil, err
 	}
-	var can []decided
-	again := map[string]bool{}
+	var candidates []candidateRequest
+	seen := map[string]bool{}
 	for _, q := range found.Queries {
-		why := j.cannot(&q)
-		var d decided
-		if why == "" {
-			d, why = j.decide(q)
+		reason := j.omitReason(&q)
+		var d candidateRequest
+		if reason == "" {
+			d, reason = j.decide(q)
 		}
-		if why == "" {
-			d, why = j.comeAsSomebody(d)
+		if reason == "" {
+			d, reason = j.useExistingAccount(d)
 		}
 		switch {
-		case why != "":
-			p.leaveOut(j.name, why, 1)
-		case !again[d.ID]:
-			again[d.ID] = true
-			can = append(can, d)
+		case reason != "":
+			p.addOmission(j.name, reason, 1)
+		case !seen[d.ID]:
+			seen[d.ID] = true
+			candidates = append(candidates, d)
 		}
 	}
-	return can, nil
+	return candidates, nil
 }
 
 // usualPath is what is asked for where no policy cares: something that may be sent.
-func (j *judge) usualPath() string {
-	if len(j.o.Paths) == 0 {
+func (j *servicePlanner) defaultPath() string {
+	if len(j.opts.Paths) == 0 {
 		return "/"
 	}
-	return strings.TrimSuffix(j.o.Paths[0], "*")
+	return strings.TrimSuffix(j.opts.Paths[0], "*")
 }
 
 // cannot says why a request cannot be tried, or may not be; "" if it can.
-func (j *judge) cannot(q *query.Query) string {
+func (j *servicePlanner) omitReason(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.Source, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
 		return "they require a JWT"
 	case len(identity) != 5 || identity[1] != "ns" || identity[3] != "sa":
 		return "the client is not a service account"
-	case !slices.Contains(j.trust, identity[0]):
+	case !slices.Contains(j.trustDomains, identity[0]):
 		return "the client belongs to another mesh"
-	case q.SourceIP != j.o.From || q.RemoteIP != j.o.From:
+	case q.SourceIP != j.opts.SourceIP || q.RemoteIP != j.opts.SourceIP:
 		return "they require a different source IP"
 	case q.DestinationIP != j.vip:
 		return "they require a different destination IP"
 	case q.ServerName != "" || q.Metadata != nil:
 		return "they require SNI or metadata from other filters"
-	case q.TCP && !j.may(q):
+	case q.TCP && !j.isPermitted(q):
 		return "the connection would reach an application; permit it with --probe or --send-all"
-	case !j.may(q):
+	case !j.isPermitted(q):
 		return "they could have side effects in an application; permit them with --path, --probe or --send-all"
 	}
 	return ""
 }
 
 // may tells whether a request may be sent, whatever becomes of it.
-func (j *judge) may(q *query.Query) bool {
-	if j.o.Everything || slices.ContainsFunc(j.o.Probes, func(p string) bool {
-		beginning, all := strings.CutSuffix(p, "*")
-		return p == j.name || all && strings.HasPrefix(j.name, beginning)
+func (j *servicePlanner) isPermitted(q *query.Query) bool {
+	if j.opts.SendAll || slices.ContainsFunc(j.opts.ProbeServices, func(p string) bool {
+		prefix, all := strings.CutSuffix(p, "*")
+		return p == j.name || all && strings.HasPrefix(j.name, prefix)
 	}) {
 		return true
 	}
-	return !q.TCP && slices.ContainsFunc(j.o.Paths, func(allowed string) bool {
+	return !q.TCP && slices.ContainsFunc(j.opts.Paths, func(allowed string) bool {
 		// What the application makes of dots and escapes is its business, so only plain paths are sure to be what they look like.
 		asked, _, _ := strings.Cut(q.Path, "?")
 		if strings.Contains(asked, "%") || path.Clean(asked) != asked && path.Clean(asked)+"/" != asked {
 			return false
 		}
-		beginning, all := strings.CutSuffix(allowed, "*")
-		return q.Path == allowed || all && strings.HasPrefix(asked, beginning)
+		prefix, all := strings.CutSuffix(allowed, "*")
+		return q.Path == allowed || all && strings.HasPrefix(asked, prefix)
 	})
 }
 
 // decided is a request with what it is decided by.
-type decided struct {
+type candidateRequest struct {
 	Request
-	by string
+	decisionKey string
 }
 
-func (j *judge) decide(q query.Query) (d decided, cannot string) {
-	r, err := q.Request(j.paths)
+func (j *servicePlanner) decide(q query.Query) (d candidateRequest, skipReason string) {
+	r, err := q.Request(j.pathOptions)
 	if err != nil {
 		return d, "the path is rejected before policies are evaluated"
 	}
@@ -331,40 +331,40 @@ func (j *judge) decide(q query.Query) (d decided, cannot string) {
 		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
-		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Text: text(q), Allowed: x.Verdict.Allowed,
+		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Description: describeQuery(q), Allowed: x.Verdict.Allowed,
 	}
-	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.Flags()))
+	sum := sha256.Sum256([]byte(d.Service + "\x00" + q.ShellArgs()))
 	d.ID = hex.EncodeToString(sum[:4])
-	d.Why, d.Policy, d.by = because(&x)
+	d.Reason, d.Policy, d.decisionKey = describeDecision(&x)
 	if q.TCP {
-		d.by = "TCP " + d.by
+		d.decisionKey = "TCP " + d.decisionKey
 	}
 	if s := x.Verdict.Source; s.Name != "" {
-		d.Decides = s.Namespace + "/" + s.Name
+		d.MatchingPolicy = s.Namespace + "/" + s.Name
 	}
 	return d, ""
 }
 
 // comeAsSomebody puts a service account that there is in the place of one that is made up, if the request is then decided in the same way.
-func (j *judge) comeAsSomebody(d decided) (as decided, cannot string) {
+func (j *servicePlanner) useExistingAccount(d candidateRequest) (as candidateRequest, skipReason string) {
 	parts := strings.Split(strings.TrimPrefix(d.Query.Source, "spiffe://"), "/")
-	if j.o.Accounts == nil || slices.Contains(j.o.Accounts, parts[2]+"/"+parts[4]) {
+	if j.opts.ServiceAccounts == nil || slices.Contains(j.opts.ServiceAccounts, parts[2]+"/"+parts[4]) {
 		return d, ""
 	}
 	var near, far []string
-	for _, account := range j.o.Accounts {
+	for _, account := range j.opts.ServiceAccounts {
 		if strings.HasPrefix(account, parts[2]+"/") {
 			near = append(near, account)
 		} else {
 			far = append(far, account)
 		}
 	}
-	const enough = 10 // that one of them is in no policy
-	for _, account := range slices.Concat(near[:min(enough, len(near))], far[:min(enough, len(far))]) {
+	const maxAccounts = 10 // that one of them is in no policy
+	for _, account := range slices.Concat(near[:min(maxAccounts, len(near))], far[:min(maxAccounts, len(far))]) {
 		namespace, name, _ := strings.Cut(account, "/")
 		q := d.Query
 		q.Source = parts[0] + "/ns/" + namespace + "/sa/" + name
-		if as, cannot := j.decide(q); cannot == "" && as.by == d.by && as.Allowed == d.Allowed {
+		if as, skipReason := j.decide(q); skipReason == "" && as.decisionKey == d.decisionKey && as.Allowed == d.Allowed {
 			return as, ""
 		}
 	}
@@ -372,16 +372,16 @@ func (j *judge) comeAsSomebody(d decided) (as decided, cannot string) {
 }
 
 // text is a request in words. Where it comes from and goes to is the same for all.
-func text(q query.Query) string {
+func describeQuery(q query.Query) string {
 	q.SourceIP, q.RemoteIP, q.DestinationIP = netip.Addr{}, netip.Addr{}, netip.Addr{}
 	return q.String()
 }
 
 // because says what settled a verdict, in words and as a key that tells one way of being decided from another.
-func because(x *authz.ChainExplanation) (why, policy, key string) {
+func describeDecision(x *authz.ChainExplanation) (reason, policy, key string) {
 	v := &x.Verdict
 	if v.Policy != "" {
-		name := reasontext.Rule(v.Policy, v.Source)
+		name := reasontext.RuleName(v.Policy, v.Source)
 		return name + " matches", name, v.Policy
 	}
 	if v.Allowed {
@@ -393,11 +393,11 @@ func because(x *authz.ChainExplanation) (why, policy, key string) {
 		return "no ALLOW policy matches", "", ""
 	}
 	n := &set.Policies[set.Nearest]
-	name := reasontext.Rule(n.Policy, n.Source)
+	name := reasontext.RuleName(n.Policy, n.Source)
 	var asked []string
 	key = "not " + n.Policy
 	for _, r := range n.Reasons {
-		asked = append(asked, reasontext.Attribute(r.Attribute))
+		asked = append(asked, reasontext.AttributeName(r.Attribute))
 		key += " " + r.Attribute
 	}
 	slices.Sort(asked)
@@ -406,18 +406,18 @@ func because(x *authz.ChainExplanation) (why, policy, key string) {
 }
 
 // choose takes at most so many, of each way to be decided the first, then of each the second, and so on.
-func choose(all []decided, limit int) []decided {
+func selectRequests(all []candidateRequest, limit int) []candidateRequest {
 	round := make([]int, len(all))
 	seen := map[string]int{}
 	order := make([]int, len(all))
 	for i, d := range all {
-		round[i], order[i] = seen[d.by], i
-		seen[d.by]++
+		round[i], order[i] = seen[d.decisionKey], i
+		seen[d.decisionKey]++
 	}
 	slices.SortStableFunc(order, func(a, b int) int { return cmp.Compare(round[a], round[b]) })
 	order = order[:min(limit, len(order))]
 	slices.Sort(order)
-	out := make([]decided, 0, len(order))
+	out := make([]candidateRequest, 0, len(order))
 	for _, i := range order {
 		out = append(out, all[i])
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-const mesh = `
+const testMeshYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: shop, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
@@ -37,14 +37,14 @@ spec:
   rules: [{from: [{source: {namespaces: [web]}}], to: [{operation: {methods: [GET], paths: ["/healthz", "/cart/*"]}}]}]
 `
 
-func plan(t *testing.T, o Options) *Plan {
+func mustPlan(t *testing.T, o Options) *Plan {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(mesh)}}, manifest.Options{})
+	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(testMeshYAML)}}, manifest.Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	o.Gateway, o.From = "shop/waypoint", netip.MustParseAddr("127.0.0.1")
-	p, err := Make(set, o)
+	o.Gateway, o.SourceIP = "shop/waypoint", netip.MustParseAddr("127.0.0.1")
+	p, err := NewPlan(set, o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,20 +52,20 @@ func plan(t *testing.T, o Options) *Plan {
 }
 
 // Nothing is sent that was not allowed, and what is not sent is said.
-func TestApplicationsAreLeftAlone(t *testing.T) {
-	p := plan(t, Options{})
-	for _, why := range []string{"could have side effects", "the connection would reach an application"} {
-		if len(p.Requests) != 0 || !slices.ContainsFunc(p.LeftOut, func(l LeftOut) bool { return strings.Contains(l.Why, why) }) {
-			t.Errorf("%d requests; left out: %v", len(p.Requests), p.LeftOut)
+func TestPlanOmitsUnpermittedRequests(t *testing.T) {
+	p := mustPlan(t, Options{})
+	for _, reason := range []string{"could have side effects", "the connection would reach an application"} {
+		if len(p.Requests) != 0 || !slices.ContainsFunc(p.Omissions, func(l Omission) bool { return strings.Contains(l.Reason, reason) }) {
+			t.Errorf("%d requests; left out: %v", len(p.Requests), p.Omissions)
 		}
 	}
-	for _, r := range plan(t, Options{Paths: []string{"/healthz"}}).Requests {
+	for _, r := range mustPlan(t, Options{Paths: []string{"/healthz"}}).Requests {
 		if r.Query.Path != "/healthz" {
 			t.Errorf("asks for %s", r.Query.Path)
 		}
 	}
 	allowed, denied := 0, 0
-	for _, r := range plan(t, Options{Paths: []string{"/cart/*"}}).Requests {
+	for _, r := range mustPlan(t, Options{Paths: []string{"/cart/*"}}).Requests {
 		if !strings.HasPrefix(r.Query.Path, "/cart/") || strings.ContainsAny(r.Query.Path, "%") || strings.Contains(r.Query.Path, "..") {
 			t.Errorf("asks for %s", r.Query.Path)
 		}
@@ -78,24 +78,24 @@ func TestApplicationsAreLeftAlone(t *testing.T) {
 	if allowed == 0 || denied == 0 {
 		t.Errorf("%d are allowed, %d denied", allowed, denied)
 	}
-	for _, r := range plan(t, Options{Probes: []string{"Service/shop/probe"}}).Requests {
+	for _, r := range mustPlan(t, Options{ProbeServices: []string{"Service/shop/probe"}}).Requests {
 		if r.Service != "Service/shop/probe" {
 			t.Errorf("asks %s", r.Service)
 		}
 	}
 }
 
-func TestOnlyOne(t *testing.T) {
-	all := plan(t, Options{Everything: true})
-	one := plan(t, Options{Everything: true, Only: all.Requests[3].ID})
-	if len(one.Requests) != 1 || one.Requests[0].Text != all.Requests[3].Text {
+func TestOnlyIDSelectsOneRequest(t *testing.T) {
+	all := mustPlan(t, Options{SendAll: true})
+	one := mustPlan(t, Options{SendAll: true, OnlyID: all.Requests[3].ID})
+	if len(one.Requests) != 1 || one.Requests[0].Description != all.Requests[3].Description {
 		t.Errorf("%v", one.Requests)
 	}
 }
 
 // A Service whose way leads through another waypoint, or around all of them, is none of this one's.
-func TestServicesOfOthers(t *testing.T) {
-	text := mesh
+func TestPlanSkipsServicesOfOtherWaypoints(t *testing.T) {
+	text := testMeshYAML
 	for _, service := range []string{"own", "none"} {
 		text += strings.ReplaceAll(`---
 apiVersion: v1
@@ -122,25 +122,25 @@ spec: {gatewayClassName: istio-waypoint}
 		t.Fatal(err)
 	}
 	for gateway, want := range map[string]string{"shop/waypoint": "Service/shop/cart Service/shop/probe", "shop/own": "Service/shop/s-own"} {
-		p, err := Make(set, Options{Gateway: gateway, From: netip.MustParseAddr("127.0.0.1"), Everything: true})
+		p, err := NewPlan(set, Options{Gateway: gateway, SourceIP: netip.MustParseAddr("127.0.0.1"), SendAll: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		var asked []string
+		var services []string
 		for _, r := range p.Requests {
-			asked = append(asked, r.Service)
+			services = append(services, r.Service)
 		}
-		if got := strings.Join(slices.Compact(asked), " "); got != want {
+		if got := strings.Join(slices.Compact(services), " "); got != want {
 			t.Errorf("%s is asked for %s, want %s", gateway, got, want)
 		}
 	}
 }
 
 // Policies speak of clients that a cluster need not have: another one that is decided for in the same way does as well.
-func TestClientsAreThoseOfTheCluster(t *testing.T) {
+func TestPlanUsesExistingServiceAccounts(t *testing.T) {
 	accounts := []string{"default/default", "shop/default", "web/default"}
 	allowed := 0
-	for _, r := range plan(t, Options{Everything: true, Accounts: accounts}).Requests {
+	for _, r := range mustPlan(t, Options{SendAll: true, ServiceAccounts: accounts}).Requests {
 		client := strings.Split(r.Query.Source, "/")
 		if !slices.Contains(accounts, client[2]+"/"+client[4]) {
 			t.Errorf("%s is asked for", r.Query.Source)

@@ -11,42 +11,42 @@ import (
 )
 
 // row is a policy's rule with what was asked about it.
-type row struct {
-	service, policy        string
-	asked, agree           int
-	differ, failed, untold int
+type summaryRow struct {
+	service, policy            string
+	total, agreed              int
+	differed, failed, notTried int
 }
 
-func rows(results []Result) []*row {
-	var all []*row
+func summarize(results []Result) []*summaryRow {
+	var all []*summaryRow
 	for i := range results {
 		r := &results[i]
-		at := slices.IndexFunc(all, func(o *row) bool { return o.service == r.Service && o.policy == r.Policy })
+		at := slices.IndexFunc(all, func(o *summaryRow) bool { return o.service == r.Service && o.policy == r.Policy })
 		if at < 0 {
 			at = len(all)
-			all = append(all, &row{service: r.Service, policy: r.Policy})
+			all = append(all, &summaryRow{service: r.Service, policy: r.Policy})
 		}
 		o := all[at]
-		o.asked++
+		o.total++
 		switch r.Outcome {
 		case Agrees:
-			o.agree++
+			o.agreed++
 		case Differs:
-			o.differ++
-		case NoVerdict:
+			o.differed++
+		case Failed:
 			o.failed++
 		case NotTried:
-			o.untold++
+			o.notTried++
 		}
 	}
-	slices.SortStableFunc(all, func(a, b *row) int {
+	slices.SortStableFunc(all, func(a, b *summaryRow) int {
 		return cmp.Or(strings.Compare(a.service, b.service), strings.Compare(a.policy, b.policy))
 	})
 	return all
 }
 
 // Count is how many results have an outcome.
-func Count(results []Result, o Outcome) (n int) {
+func CountOutcome(results []Result, o Outcome) (n int) {
 	for i := range results {
 		if results[i].Outcome == o {
 			n++
@@ -56,67 +56,67 @@ func Count(results []Result, o Outcome) (n int) {
 }
 
 // Text writes the results as a table by policy and rule, and each difference with the flags that ask it again.
-func Text(w io.Writer, p *Plan, results []Result) error {
+func WriteText(w io.Writer, p *Plan, results []Result) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "SERVICE\tPOLICY\tREQUESTS\tAGREE\tDIFFER\tFAILED\tNOT TRIED")
-	for _, r := range rows(results) {
-		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.asked, r.agree, r.differ, r.failed, r.untold)
+	for _, r := range summarize(results) {
+		fmt.Fprintf(t, "%s\t%s\t%d\t%d\t%d\t%d\t%d\n", r.service, cmp.Or(r.policy, "(none)"), r.total, r.agreed, r.differed, r.failed, r.notTried)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
 	for i := range results {
-		if r := &results[i]; r.Outcome == Differs || r.Outcome == NoVerdict {
-			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service, r.Text, verdict(r.Allowed), r.Why, r.Got, r.ID)
+		if r := &results[i]; r.Outcome == Differs || r.Outcome == Failed {
+			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service, r.Description, decisionName(r.Allowed), r.Reason, r.Got, r.ID)
 		}
 	}
-	writeLeftOut(w, untried(p, results))
+	writeOmissions(w, withUntriedRequests(p, results))
 	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
-		len(results), Count(results, Agrees), Count(results, Differs), Count(results, NoVerdict))
+		len(results), CountOutcome(results, Agrees), CountOutcome(results, Differs), CountOutcome(results, Failed))
 	return err
 }
 
 // Show writes a plan: what would be sent.
-func (p *Plan) Show(w io.Writer) error {
+func (p *Plan) WriteTable(w io.Writer) error {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(t, "ID\tSERVICE\tREQUEST\tEXPECTED\tBECAUSE")
 	for i := range p.Requests {
 		r := &p.Requests[i]
-		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Text, verdict(r.Allowed), r.Why)
+		fmt.Fprintf(t, "%s\t%s\t%s\t%s\t%s\n", r.ID, r.Service, r.Description, decisionName(r.Allowed), r.Reason)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	writeLeftOut(w, p)
+	writeOmissions(w, p)
 	_, err := fmt.Fprintf(w, "\n%d requests would be sent\n", len(p.Requests))
 	return err
 }
 
 // untried is the plan with what turned out not to be possible.
-func untried(p *Plan, results []Result) *Plan {
-	all := &Plan{LeftOut: slices.Clone(p.LeftOut)}
+func withUntriedRequests(p *Plan, results []Result) *Plan {
+	all := &Plan{Omissions: slices.Clone(p.Omissions)}
 	for i := range results {
 		if r := &results[i]; r.Outcome == NotTried {
-			all.leaveOut(r.Service, r.Got, 1)
+			all.addOmission(r.Service, r.Got, 1)
 		}
 	}
 	return all
 }
 
-func writeLeftOut(w io.Writer, p *Plan) {
-	if len(p.LeftOut) > 0 {
+func writeOmissions(w io.Writer, p *Plan) {
+	if len(p.Omissions) > 0 {
 		fmt.Fprintln(w, "\nNot sent:")
 	}
-	for _, l := range p.LeftOut {
-		if l.Requests == 0 {
-			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Why)
+	for _, l := range p.Omissions {
+		if l.RequestCount == 0 {
+			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Reason)
 		} else {
-			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.Requests, l.Why)
+			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.RequestCount, l.Reason)
 		}
 	}
 }
 
-func verdict(allowed bool) string {
+func decisionName(allowed bool) string {
 	if allowed {
 		return "allow"
 	}
@@ -147,22 +147,22 @@ type (
 )
 
 // JUnit writes the results for a CI system: a test for each request.
-func JUnit(w io.Writer, p *Plan, results []Result) error {
+func WriteJUnit(w io.Writer, p *Plan, results []Result) error {
 	s := junitSuite{
 		Name: "waypoint " + p.Gateway, Tests: len(results),
-		Failures: Count(results, Differs), Errors: Count(results, NoVerdict), Skipped: Count(results, NotTried),
+		Failures: CountOutcome(results, Differs), Errors: CountOutcome(results, Failed), Skipped: CountOutcome(results, NotTried),
 	}
 	for i := range results {
 		r := &results[i]
-		c := junitCase{Class: r.Service + " " + r.Policy, Name: fmt.Sprintf("%s: %s [%s]", verdict(r.Allowed), r.Text, r.ID)}
-		said := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", verdict(r.Allowed), r.Why, r.Got)}
+		c := junitCase{Class: r.Service + " " + r.Policy, Name: fmt.Sprintf("%s: %s [%s]", decisionName(r.Allowed), r.Description, r.ID)}
+		msg := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", decisionName(r.Allowed), r.Reason, r.Got)}
 		switch r.Outcome {
 		case Differs:
-			c.Failure = said
-		case NoVerdict:
-			c.Error = said
+			c.Failure = msg
+		case Failed:
+			c.Error = msg
 		case NotTried:
-			c.Skipped = said
+			c.Skipped = msg
 		}
 		s.Cases = append(s.Cases, c)
 	}

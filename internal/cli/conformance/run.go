@@ -12,10 +12,10 @@ type Outcome string
 
 // The outcomes.
 const (
-	Agrees    Outcome = "agrees"    // the waypoint decides as the policies say
-	Differs   Outcome = "differs"   // it does not
-	NotTried  Outcome = "not tried" // the client's certificate cannot be had, or no policy was asked
-	NoVerdict Outcome = "failed"    // there was no answer
+	Agrees   Outcome = "agrees"    // the waypoint decides as the policies say
+	Differs  Outcome = "differs"   // it does not
+	NotTried Outcome = "not tried" // the client's certificate cannot be had, or no policy was asked
+	Failed   Outcome = "failed"    // there was no answer
 )
 
 // Result is what came of a request.
@@ -25,7 +25,7 @@ type Result struct {
 	Status  int     `json:"status,omitempty"`
 	Got     string  `json:"got,omitempty"` // in words, where Outcome is not Agrees
 
-	reset bool // a connection without HTTP
+	connReset bool // a connection without HTTP
 }
 
 // DefaultPerSecond is a pace that no waypoint notices.
@@ -40,7 +40,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 	defer pace.Stop()
 	all := make([]Result, len(p.Requests))
 	missing := map[string]error{} // identities that cannot be had
-	connections := newGroup()
+	connections := newLimitedGroup()
 	defer connections.Wait()
 	for i := range p.Requests {
 		r := &all[i]
@@ -52,7 +52,7 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 				return all[:i], context.Cause(ctx)
 			case <-pace.C:
 			}
-			if _, err := c.conn(ctx, id); errors.Is(err, ErrNotOurs) {
+			if _, err := c.connFor(ctx, id); errors.Is(err, ErrIdentityUnavailable) {
 				missing[id] = err
 			}
 		}
@@ -61,34 +61,34 @@ func Run(ctx context.Context, p *Plan, c *Client, perSecond float64) ([]Result, 
 			r.Outcome, r.Got = NotTried, missing[id].Error()
 		case r.Query.TCP: // it takes a while to see that nothing happens
 			connections.Go(func() {
-				f, err := c.connect(ctx, &r.Request, firstByte)
-				r.done(err, func() { r.judgeFate(f) })
+				f, err := c.probeConnection(ctx, &r.Request, probePayload)
+				r.finish(err, func() { r.recordConnOutcome(f) })
 			})
 		default:
-			a, err := c.ask(ctx, &r.Request)
-			r.done(err, func() { r.judge(a) })
+			a, err := c.sendRequest(ctx, &r.Request)
+			r.finish(err, func() { r.recordResponse(a) })
 		}
 	}
 	connections.Wait()
-	c.settle(ctx, all)
+	c.classifyResets(ctx, all)
 	return all, nil
 }
 
 // done judges what came, if anything did.
-func (r *Result) done(err error, judge func()) {
+func (r *Result) finish(err error, record func()) {
 	if err != nil {
-		r.Outcome, r.Got = NoVerdict, err.Error()
+		r.Outcome, r.Got = Failed, err.Error()
 		return
 	}
-	judge()
+	record()
 }
 
-func (r *Result) judge(a *answer) {
+func (r *Result) recordResponse(a *response) {
 	r.Status = a.status
 	switch {
-	case a.unread():
+	case a.isRejectedBeforePolicy():
 		r.Outcome, r.Got = NotTried, fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
-	case a.denied() == !r.Allowed:
+	case a.isPolicyDenial() == !r.Allowed:
 		r.Outcome = Agrees
 	case r.Allowed:
 		r.Outcome, r.Got = Differs, "the request was denied by a policy"

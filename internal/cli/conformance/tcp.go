@@ -22,34 +22,34 @@ import (
 // itself can tell, on its admin port.
 
 // carriesOn is how long a tunnel has to last to count as let through. A waypoint resets it within milliseconds; the way to a cluster may take some hundred.
-const carriesOn = time.Second
+const minOpenDuration = time.Second
 
 // atOnce is how many connections are watched at the same time: a few, so that waiting for them does not add up. A waypoint takes 100 tunnels on a connection.
-const atOnce = 16
+const maxConcurrentConns = 16
 
 // firstByte is what the waypoint, and an application that is let be reached, hear. It has to be something, since Envoy asks no policy before. Protocols made of
 // lines skip an empty one, and those made of messages wait for the rest.
-const firstByte = "\n"
+const probePayload = "\n"
 
 // fate is what becomes of a connection.
-type fate int
+type connOutcome int
 
 const (
-	reset  fate = iota // by the waypoint, or by the application
-	ended              // by the application, in order
-	lasted             // until we ended it
+	connWasReset   connOutcome = iota // by the waypoint, or by the application
+	connWasClosed                     // by the application, in order
+	connStayedOpen                    // until we ended it
 )
 
 // connect opens a connection, says something, and tells what becomes of it.
-func (c *Client) connect(ctx context.Context, r *Request, says string) (fate, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (c *Client) probeConnection(ctx context.Context, r *Request, payload string) (connOutcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	t, err := c.tunnel(ctx, r)
-	if wasReset(err) { // so soon after the 200 that it was not seen
-		return reset, nil
+	t, err := c.openTunnel(ctx, r)
+	if isRemoteReset(err) { // so soon after the 200 that it was not seen
+		return connWasReset, nil
 	}
 	if err != nil {
-		return reset, err
+		return connWasReset, err
 	}
 	defer func() { _ = t.Close() }() // it has ended, or has had its time
 	end := make(chan error, 1)
@@ -57,33 +57,33 @@ func (c *Client) connect(ctx context.Context, r *Request, says string) (fate, er
 		_, err := io.Copy(io.Discard, t)
 		end <- err
 	}()
-	_, _ = io.WriteString(t, says) // an error shows in reading
+	_, _ = io.WriteString(t, payload) // an error shows in reading
 	select {
 	case err := <-end:
-		if wasReset(err) {
-			return reset, nil
+		if isRemoteReset(err) {
+			return connWasReset, nil
 		}
-		return ended, err
-	case <-time.After(carriesOn):
+		return connWasClosed, err
+	case <-time.After(minOpenDuration):
 	}
 	_ = t.CloseWrite() // so that the application sees an end, and no reset
 	select {
 	case <-end: //nolint:errcheck // how it ends says nothing: it has lasted
-	case <-time.After(carriesOn):
+	case <-time.After(minOpenDuration):
 	}
-	return lasted, nil
+	return connStayedOpen, nil
 }
 
-func wasReset(err error) bool {
+func isRemoteReset(err error) bool {
 	var r *message.ResetError
 	return errors.As(err, &r) && r.Remote
 }
 
 // judgeFate gives the verdict on a connection, or leaves it to settle.
-func (r *Result) judgeFate(f fate) {
+func (r *Result) recordConnOutcome(f connOutcome) {
 	switch {
-	case f == reset:
-		r.reset = true
+	case f == connWasReset:
+		r.connReset = true
 	case r.Allowed:
 		r.Outcome = Agrees
 	default:
@@ -92,44 +92,44 @@ func (r *Result) judgeFate(f fate) {
 }
 
 // judgeReset takes a reset for a refusal.
-func (r *Result) judgeReset() {
+func (r *Result) recordDenial() {
 	if r.Outcome, r.Got = Agrees, ""; r.Allowed {
 		r.Outcome, r.Got = Differs, "the connection was denied"
 	}
 }
 
 // settle gives the verdicts on connections that were reset, as far as they tell whose doing it was.
-func (c *Client) settle(ctx context.Context, all []Result) {
-	somebody := map[netip.AddrPort]bool{} // is behind a port
+func (c *Client) classifyResets(ctx context.Context, all []Result) {
+	hasEndpoint := map[netip.AddrPort]bool{} // is behind a port
 	for i := range all {
 		if r := &all[i]; r.Query.TCP && (r.Outcome == Agrees || r.Outcome == Differs) {
-			somebody[r.Address] = true
+			hasEndpoint[r.Address] = true
 		}
 	}
 	var unknown []*Request
 	for i := range all {
-		if _, known := somebody[all[i].Address]; all[i].reset && !known {
-			somebody[all[i].Address] = false
+		if _, known := hasEndpoint[all[i].Address]; all[i].connReset && !known {
+			hasEndpoint[all[i].Address] = false
 			unknown = append(unknown, &all[i].Request)
 		}
 	}
-	lasts := make([]bool, len(unknown)) // when nothing is said
-	connections := newGroup()
+	staysOpen := make([]bool, len(unknown)) // when nothing is said
+	connections := newLimitedGroup()
 	for i, r := range unknown {
 		connections.Go(func() {
-			f, err := c.connect(ctx, r, "")
-			lasts[i] = err == nil && f == lasted
+			f, err := c.probeConnection(ctx, r, "")
+			staysOpen[i] = err == nil && f == connStayedOpen
 		})
 	}
 	connections.Wait()
 	for i, r := range unknown {
-		somebody[r.Address] = lasts[i]
+		hasEndpoint[r.Address] = staysOpen[i]
 	}
 	for i := range all {
 		switch r := &all[i]; {
-		case !r.reset:
-		case somebody[r.Address]:
-			r.judgeReset()
+		case !r.connReset:
+		case hasEndpoint[r.Address]:
+			r.recordDenial()
 		default:
 			r.Outcome, r.Got = NotTried, "the waypoint resets every connection to this port, which also happens when "+
 				"the Service has no endpoints"
@@ -138,18 +138,20 @@ func (c *Client) settle(ctx context.Context, all []Result) {
 }
 
 // group runs functions, atOnce at a time.
-type group struct {
+type limitedGroup struct {
 	sync.WaitGroup
-	room chan struct{}
+	slots chan struct{}
 }
 
-func newGroup() *group { return &group{room: make(chan struct{}, atOnce)} }
+func newLimitedGroup() *limitedGroup {
+	return &limitedGroup{slots: make(chan struct{}, maxConcurrentConns)}
+}
 
 // Go waits for room and starts f.
-func (g *group) Go(f func()) {
-	g.room <- struct{}{}
+func (g *limitedGroup) Go(f func()) {
+	g.slots <- struct{}{}
 	g.WaitGroup.Go(func() {
-		defer func() { <-g.room }()
+		defer func() { <-g.slots }()
 		f()
 	})
 }

@@ -23,26 +23,26 @@ type Command []string
 var Default = Command{"kubectl"}
 
 // Line is a call as people type it.
-func (c Command) Line(args ...string) string {
+func (c Command) CommandLine(args ...string) string {
 	var words []string
-	for _, a := range c.with(args) {
-		words = append(words, query.Quote(a))
+	for _, a := range c.withArgs(args) {
+		words = append(words, query.ShellQuote(a))
 	}
 	return strings.Join(words, " ")
 }
 
-func (c Command) with(args []string) []string { return append(c[:len(c):len(c)], args...) }
+func (c Command) withArgs(args []string) []string { return append(c[:len(c):len(c)], args...) }
 
 // Run returns what a call prints. The error has what kubectl said.
 func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte, error) {
-	all := c.with(args)
+	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
-	var said bytes.Buffer
-	cmd.Stderr, cmd.Stdin = &said, strings.NewReader(stdin)
+	var stderr bytes.Buffer
+	cmd.Stderr, cmd.Stdin = &stderr, strings.NewReader(stdin)
 	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
 	if err != nil {
-		return nil, c.failed(args, err, &said)
+		return nil, c.commandError(args, err, &stderr)
 	}
 	return out, nil
 }
@@ -73,11 +73,11 @@ func IsForbidden(err error) bool {
 	return errors.As(err, &forbidden)
 }
 
-var forbiddenMessage = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
+var forbiddenPattern = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
 
 // failed returns the error for a failed call. It does not wrap err, because
 // kubectl's exit code must not become that of this process.
-func (c Command) failed(args []string, err error, stderr *bytes.Buffer) error {
+func (c Command) commandError(args []string, err error, stderr *bytes.Buffer) error {
 	if errors.Is(err, exec.ErrNotFound) {
 		return fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)
 	}
@@ -85,8 +85,8 @@ func (c Command) failed(args []string, err error, stderr *bytes.Buffer) error {
 	if text == "" {
 		text = fmt.Sprint(err)
 	}
-	text = c.Line(args...) + ": " + text
-	if m := forbiddenMessage.FindStringSubmatch(text); m != nil {
+	text = c.CommandLine(args...) + ": " + text
+	if m := forbiddenPattern.FindStringSubmatch(text); m != nil {
 		return &ForbiddenError{Verb: m[1], Resource: m[2], Detail: text}
 	}
 	return errors.New(text)

@@ -20,7 +20,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 
-	all := c.with(args)
+	all := c.withArgs(args)
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
 	var stderr bytes.Buffer
 	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
@@ -30,7 +30,7 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 		err = cmd.Start()
 	}
 	if err != nil {
-		return c.failed(args, err, &stderr)
+		return c.commandError(args, err, &stderr)
 	}
 	// If kubectl is a wrapper script, its child may keep the pipe open.
 	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
@@ -40,9 +40,9 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 		line(lines.Text())
 	}
 	if err = cmd.Wait(); err == nil {
-		return fmt.Errorf("%s exited", c.Line(args...))
+		return fmt.Errorf("%s exited", c.CommandLine(args...))
 	}
-	return c.failed(args, err, &stderr)
+	return c.commandError(args, err, &stderr)
 }
 
 // A Tunnel is a running kubectl port-forward.
@@ -92,6 +92,6 @@ func (c Command) Forward(ctx context.Context, namespace, target string, port int
 		return nil, err
 	case <-time.After(forwardTimeout):
 		t.Close()
-		return nil, fmt.Errorf("%s: timed out after %v", c.Line(args...), forwardTimeout)
+		return nil, fmt.Errorf("%s: timed out after %v", c.CommandLine(args...), forwardTimeout)
 	}
 }

@@ -15,11 +15,11 @@ import (
 )
 
 // Build returns the objects that `kubectl kustomize` makes of a folder, as YAML. An error says what it would take besides.
-func Build(folder string) ([]byte, error) {
-	if err := local(folder, map[string]bool{}); err != nil {
+func Build(dir string) ([]byte, error) {
+	if err := checkLocal(dir, map[string]bool{}); err != nil {
 		return nil, err
 	}
-	objects, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), folder)
+	objects, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
 	if err != nil {
 		return nil, err
 	}
@@ -27,30 +27,30 @@ func Build(folder string) ([]byte, error) {
 }
 
 // local returns an error if a kustomization, or one that it builds on, names something that is not in a folder of this machine: kustomize would fetch it.
-func local(folder string, seen map[string]bool) error {
-	if folder = filepath.Clean(folder); seen[folder] {
+func checkLocal(dir string, seen map[string]bool) error {
+	if dir = filepath.Clean(dir); seen[dir] {
 		return nil
 	}
-	seen[folder] = true
-	k, err := read(folder)
+	seen[dir] = true
+	k, err := readKustomization(dir)
 	if err != nil {
 		return err
 	}
-	for _, name := range files(k) {
-		if address.MatchString(name) {
-			return fmt.Errorf("%s refers to %s, which is not available locally", folder, name)
+	for _, name := range referencedFiles(k) {
+		if remoteURLPattern.MatchString(name) {
+			return fmt.Errorf("%s refers to %s, which is not available locally", dir, name)
 		}
 	}
 	for _, list := range [][]string{k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds} { //nolint:staticcheck // bases are old, and still in use
 		for _, name := range list {
-			path := filepath.Join(folder, name)
+			path := filepath.Join(dir, name)
 			info, err := os.Stat(path)
 			switch {
 			case err != nil:
-				return fmt.Errorf("%s refers to %s, which is not available locally", folder, name)
+				return fmt.Errorf("%s refers to %s, which is not available locally", dir, name)
 			case !info.IsDir():
 			default:
-				if err := local(path, seen); err != nil {
+				if err := checkLocal(path, seen); err != nil {
 					return err
 				}
 			}
@@ -60,10 +60,10 @@ func local(folder string, seen map[string]bool) error {
 }
 
 // address is what kustomize would fetch in place of a file; a generator's may follow a key, as in key=address.
-var address = regexp.MustCompile(`(?i)^([^=]*=)?https?://`)
+var remoteURLPattern = regexp.MustCompile(`(?i)^([^=]*=)?https?://`)
 
 // files are what a kustomization reads besides resources.
-func files(k *types.Kustomization) (names []string) {
+func referencedFiles(k *types.Kustomization) (names []string) {
 	for _, p := range slices.Concat(k.Patches, k.PatchesJson6902) { //nolint:staticcheck // old, and still in use
 		names = append(names, p.Path)
 	}
@@ -86,9 +86,9 @@ func files(k *types.Kustomization) (names []string) {
 	return append(names, k.OpenAPI["path"])
 }
 
-func read(folder string) (*types.Kustomization, error) {
+func readKustomization(dir string) (*types.Kustomization, error) {
 	for _, name := range []string{"kustomization.yaml", "kustomization.yml", "Kustomization"} {
-		b, err := os.ReadFile(filepath.Join(folder, name)) //nolint:gosec // the user's own
+		b, err := os.ReadFile(filepath.Join(dir, name)) //nolint:gosec // the user's own
 		if os.IsNotExist(err) {
 			continue
 		}
@@ -98,5 +98,5 @@ func read(folder string) (*types.Kustomization, error) {
 		}
 		return k, err
 	}
-	return nil, fmt.Errorf("%s has no kustomization file", folder)
+	return nil, fmt.Errorf("%s has no kustomization file", dir)
 }

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func write(t *testing.T, files map[string]string) string {
+func writeTempFiles(t *testing.T, files map[string]string) string {
 	t.Helper()
 	dir := t.TempDir()
 	for name, text := range files {
@@ -22,7 +22,7 @@ func write(t *testing.T, files map[string]string) string {
 	return dir
 }
 
-const policy = `
+const policyYAML = `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata: {name: read}
@@ -30,8 +30,8 @@ spec: {rules: [{to: [{operation: {methods: [GET]}}]}]}
 `
 
 func TestBuild(t *testing.T) {
-	dir := write(t, map[string]string{
-		"base/policy.yaml": policy, "base/kustomization.yaml": "resources: [policy.yaml]",
+	dir := writeTempFiles(t, map[string]string{
+		"base/policy.yaml": policyYAML, "base/kustomization.yaml": "resources: [policy.yaml]",
 		"prod/kustomization.yaml": "namespace: shop\nnamePrefix: prod-\nresources: [../base]",
 	})
 	out, err := Build(filepath.Join(dir, "prod"))
@@ -41,7 +41,7 @@ func TestBuild(t *testing.T) {
 }
 
 // Nothing is fetched, however deep the address stands.
-func TestNothingIsFetched(t *testing.T) {
+func TestBuildRejectsRemoteReferences(t *testing.T) {
 	const address = "https://gowaypoint.invalid/policy.yaml"
 	for _, text := range []string{
 		"resources: [" + address + "]",
@@ -54,7 +54,7 @@ func TestNothingIsFetched(t *testing.T) {
 		"configMapGenerator: [{name: a, env: '" + address + "'}]",
 		"openapi: {path: '" + address + "'}",
 	} {
-		dir := write(t, map[string]string{"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]"})
+		dir := writeTempFiles(t, map[string]string{"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]"})
 		if _, err := Build(filepath.Join(dir, "prod")); err == nil || !strings.Contains(err.Error(), address+", which is not available locally") {
 			t.Errorf("%s: %v", text, err)
 		}

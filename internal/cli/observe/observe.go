@@ -47,14 +47,14 @@ type History struct {
 	Calls []traffic.Call
 
 	// Step i ends at first + i*step.
-	first time.Time
-	step  time.Duration
-	steps int
+	firstStepEnd time.Time
+	step         time.Duration
+	stepCount    int
 
-	edges map[traffic.Edge]*counts
+	edges map[traffic.Edge]*edgeCounts
 	// proxies has the steps in which Prometheus has a sample from each Deployment of
 	// proxies, by NAMESPACE/NAME, and from any ztunnel.
-	proxies map[string]stepSet
+	scrapedSteps map[string]stepSet
 }
 
 const anyZtunnel = "ztunnel"
@@ -67,7 +67,7 @@ func (s stepSet) add(other stepSet) {
 	}
 }
 
-type counts struct {
+type edgeCounts struct {
 	steps           stepSet
 	total           float64
 	allowed, denied bool // whether such an outcome was recorded
@@ -89,12 +89,12 @@ func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
 		seconds := int64(o.Step.Seconds())
 		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
 	}
-	h := &History{first: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.Edge]*counts{}, proxies: map[string]stepSet{}}
-	h.steps = int(endOfStep(o.Now).Sub(h.first)/o.Step) + 1
-	h.Start, h.End, h.Namespaces = h.endOf(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
+	h := &History{firstStepEnd: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.Edge]*edgeCounts{}, scrapedSteps: map[string]stepSet{}}
+	h.stepCount = int(endOfStep(o.Now).Sub(h.firstStepEnd)/o.Step) + 1
+	h.Start, h.End, h.Namespaces = h.stepEnd(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
 	queries := h.queries()
-	for from, size := 0, stepsPerSlice; from < h.steps; {
-		to := min(from+size, h.steps)
+	for from, size := 0, stepsPerSlice; from < h.stepCount; {
+		to := min(from+size, h.stepCount)
 		err := h.readSlice(ctx, p, queries, from, to)
 		if errors.Is(err, errTooLarge) && to-from > 1 {
 			size = (to - from) / 2
@@ -104,27 +104,29 @@ func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
 			return nil, err
 		}
 		if from = to; o.Progress != nil {
-			o.Progress(100 * to / h.steps)
+			o.Progress(100 * to / h.stepCount)
 		}
 	}
 	h.summarize()
 	return h, nil
 }
 
-func (h *History) endOf(step int) time.Time { return h.first.Add(time.Duration(step) * h.step) }
+func (h *History) stepEnd(step int) time.Time {
+	return h.firstStepEnd.Add(time.Duration(step) * h.step)
+}
 
 // stepAt returns the step that contains t.
 func (h *History) stepAt(t time.Time) int {
-	return min(max(int(math.Ceil(float64(t.Sub(h.first))/float64(h.step))), 0), h.steps-1)
+	return min(max(int(math.Ceil(float64(t.Sub(h.firstStepEnd))/float64(h.step))), 0), h.stepCount-1)
 }
 
 // A query is an expression and the handler of each series in its result.
-type query struct {
-	text string
-	add  func(*model.SampleStream)
+type rangeQuery struct {
+	expr         string
+	handleSeries func(*model.SampleStream)
 }
 
-func (h *History) queries() (queries []query) {
+func (h *History) queries() (queries []rangeQuery) {
 	var names []string
 	for _, name := range h.Namespaces {
 		names = append(names, regexp.QuoteMeta(name))
@@ -142,14 +144,14 @@ func (h *History) queries() (queries []query) {
 			// yields a sample, and a new series counts with its whole value.
 			text := fmt.Sprintf(`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
 				labels, metric+"{"+selector+"}["+step+"]", step)
-			queries = append(queries, query{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
+			queries = append(queries, rangeQuery{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
 		}
 	}
 	// The second pair of labels comes from older scrape configurations.
 	text := fmt.Sprintf(`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
 		`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
 		`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
-	return append(queries, query{text, h.addProxy})
+	return append(queries, rangeQuery{text, h.addProxySamples})
 }
 
 const (
@@ -159,11 +161,11 @@ const (
 )
 
 // readSlice records nothing unless every query succeeds, so it can be retried.
-func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []query, from, to int) error {
+func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []rangeQuery, from, to int) error {
 	results := make([]model.Matrix, len(queries))
 	var warnings []string
 	for i, q := range queries {
-		result, more, err := p.queryRange(ctx, q.text, h.endOf(from), h.endOf(to-1), h.step)
+		result, more, err := p.queryRange(ctx, q.expr, h.stepEnd(from), h.stepEnd(to-1), h.step)
 		if err != nil {
 			return err
 		}
@@ -172,7 +174,7 @@ func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []query,
 	for i, result := range results {
 		for _, series := range result {
 			if series != nil {
-				queries[i].add(series)
+				queries[i].handleSeries(series)
 			}
 		}
 	}
@@ -181,7 +183,7 @@ func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []query,
 }
 
 // label returns the value of a label. Istio writes "unknown" for a missing value.
-func label(s *model.SampleStream, name model.LabelName) string {
+func labelValue(s *model.SampleStream, name model.LabelName) string {
 	if value := string(s.Metric[name]); value != "unknown" {
 		return value
 	}
@@ -190,29 +192,29 @@ func label(s *model.SampleStream, name model.LabelName) string {
 
 func (h *History) addCalls(metric string, s *model.SampleStream) {
 	e := traffic.Edge{
-		Reporter: label(s, "reporter"), Protocol: "tcp", Source: strings.TrimPrefix(label(s, "source_principal"), "spiffe://"),
-		Namespace: label(s, "destination_service_namespace"), Service: label(s, "destination_service"),
+		Reporter: labelValue(s, "reporter"), Protocol: "tcp", Source: strings.TrimPrefix(labelValue(s, "source_principal"), "spiffe://"),
+		Namespace: labelValue(s, "destination_service_namespace"), Service: labelValue(s, "destination_service"),
 	}
 	if metric == requestsMetric {
 		e.Protocol = "http"
 	}
-	if name := label(s, "source_workload"); e.Source == "" && name != "" {
-		e.SourceWorkload = label(s, "source_workload_namespace") + "/" + name
+	if name := labelValue(s, "source_workload"); e.Source == "" && name != "" {
+		e.SourceWorkload = labelValue(s, "source_workload_namespace") + "/" + name
 	}
 	if e.Reporter == traffic.ReporterDestination {
-		e.Namespace, e.Workload = label(s, "destination_workload_namespace"), label(s, "destination_workload")
+		e.Namespace, e.Workload = labelValue(s, "destination_workload_namespace"), labelValue(s, "destination_workload")
 	}
-	if port, err := strconv.ParseUint(label(s, "destination_port"), 10, 16); err == nil {
+	if port, err := strconv.ParseUint(labelValue(s, "destination_port"), 10, 16); err == nil {
 		e.Port = uint16(port)
 	}
 	c := h.edges[e]
 	if c == nil {
-		c = &counts{steps: make(stepSet, h.steps)}
+		c = &edgeCounts{steps: make(stepSet, h.stepCount)}
 		h.edges[e] = c
 	}
 	// ztunnel can count a connection as opened before it applies its policies, so the
 	// outcome of a connection is known only once it is closed.
-	denied := label(s, "response_code") == "403" || label(s, "response_flags") == "DENY"
+	denied := labelValue(s, "response_code") == "403" || labelValue(s, "response_flags") == "DENY"
 	c.denied = c.denied || denied
 	c.allowed = c.allowed || !denied && metric != openedMetric
 	for _, sample := range s.Values {
@@ -223,31 +225,31 @@ func (h *History) addCalls(metric string, s *model.SampleStream) {
 	}
 }
 
-func (h *History) addProxy(s *model.SampleStream) {
+func (h *History) addProxySamples(s *model.SampleStream) {
 	name := anyZtunnel
-	if label(s, "component") != anyZtunnel {
+	if labelValue(s, "component") != anyZtunnel {
 		// A Deployment's pods are named NAME-HASH-SUFFIX.
-		parts := strings.Split(cmp.Or(label(s, "pod"), label(s, "kubernetes_pod_name")), "-")
-		name = cmp.Or(label(s, "namespace"), label(s, "kubernetes_namespace")) + "/" + strings.Join(parts[:max(len(parts)-2, 1)], "-")
+		parts := strings.Split(cmp.Or(labelValue(s, "pod"), labelValue(s, "kubernetes_pod_name")), "-")
+		name = cmp.Or(labelValue(s, "namespace"), labelValue(s, "kubernetes_namespace")) + "/" + strings.Join(parts[:max(len(parts)-2, 1)], "-")
 	}
-	if h.proxies[name] == nil {
-		h.proxies[name] = make(stepSet, h.steps)
+	if h.scrapedSteps[name] == nil {
+		h.scrapedSteps[name] = make(stepSet, h.stepCount)
 	}
 	for _, sample := range s.Values {
-		h.proxies[name][h.stepAt(sample.Timestamp.Time())] = true
+		h.scrapedSteps[name][h.stepAt(sample.Timestamp.Time())] = true
 	}
 }
 
 func (h *History) summarize() {
-	scraped := make(stepSet, h.steps)
-	for steps := range maps.Values(h.proxies) {
+	scraped := make(stepSet, h.stepCount)
+	for steps := range maps.Values(h.scrapedSteps) {
 		scraped.add(steps)
 	}
 	for e, c := range h.edges {
 		scraped.add(c.steps)
 		h.Calls = append(h.Calls, traffic.Call{
-			Edge: e, Denied: c.denied && !c.allowed, Count: int(min(max(math.Round(c.total), 1), traffic.MaxCount)),
-			FirstSeen: h.endOf(slices.Index(c.steps, true)),
+			Edge: e, Denied: c.denied && !c.allowed, Count: int(min(max(math.Round(c.total), 1), traffic.MaxCallCount)),
+			FirstSeen: h.stepEnd(slices.Index(c.steps, true)),
 		})
 	}
 	slices.SortFunc(h.Calls, func(a, b traffic.Call) int {
@@ -261,13 +263,13 @@ func (h *History) summarize() {
 // gaps returns the periods without a sample, starting at the given step. The last
 // step has only just begun, so it is never a gap.
 func (h *History) gaps(scraped stepSet, from int) (gaps []traffic.Period) {
-	for i := from; i < h.steps-1; i++ {
+	for i := from; i < h.stepCount-1; i++ {
 		switch {
 		case scraped[i]:
 		case i > from && !scraped[i-1]:
-			gaps[len(gaps)-1].End = h.endOf(i)
+			gaps[len(gaps)-1].End = h.stepEnd(i)
 		default:
-			gaps = append(gaps, traffic.Period{Start: h.endOf(i - 1), End: h.endOf(i)})
+			gaps = append(gaps, traffic.Period{Start: h.stepEnd(i - 1), End: h.stepEnd(i)})
 		}
 	}
 	return gaps

@@ -28,7 +28,7 @@ type Prometheus struct {
 }
 
 // maxResponse limits a response to 256 MiB. A larger one is requested in parts.
-const maxResponse = 256 << 20
+const maxResponseBytes = 256 << 20
 
 // errTooLarge marks an error that a shorter range may avoid.
 var errTooLarge = errors.New("the query exceeded a limit")
@@ -53,12 +53,12 @@ func (p *Prometheus) queryRange(ctx context.Context, query string, start, end ti
 		return nil, nil, err
 	}
 	defer func() { _ = resp.Body.Close() }() // The body was only read.
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes+1))
 	if err != nil {
 		return nil, nil, fmt.Errorf("read the response from Prometheus: %w", err)
 	}
-	if len(body) > maxResponse {
-		return nil, nil, fmt.Errorf("%w: the response is larger than %d MiB", errTooLarge, maxResponse>>20)
+	if len(body) > maxResponseBytes {
+		return nil, nil, fmt.Errorf("%w: the response is larger than %d MiB", errTooLarge, maxResponseBytes>>20)
 	}
 	return parseResponse(resp.StatusCode, body)
 }

@@ -28,7 +28,7 @@ const (
 // A Result is the status of one Service or ServiceEntry, or of a workload that is
 // called without one.
 type Result struct {
-	For    string `json:"for"`
+	Target string `json:"for"`
 	Status Status `json:"status"`
 	// Callers is the number of client identities that the policies allow.
 	Callers int      `json:"callers"`
@@ -45,7 +45,7 @@ type Reason struct {
 // A Check compares policies with a [History].
 type Check struct {
 	// Policies must not have dry-run annotations: see [EnforceAll].
-	Policies *traffic.Policies
+	Policies *traffic.Replayer
 	// StableFor is how long the history must be free of gaps and new callers.
 	StableFor time.Duration
 	// IgnoreCronJobs lists CronJobs as NAMESPACE/NAME.
@@ -77,13 +77,13 @@ func Namespaces(set *manifest.Set) []string {
 }
 
 // subject collects the evidence about one destination.
-type subject struct {
+type destination struct {
 	*Result
 	object istio.Object
 	calls  []*traffic.Call
 }
 
-func (s *subject) add(kind, format string, args ...any) {
+func (s *destination) addReason(kind, format string, args ...any) {
 	reason := Reason{kind, fmt.Sprintf(format, args...)}
 	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
 		s.Reasons = append(s.Reasons, reason)
@@ -99,11 +99,11 @@ func (s *subject) add(kind, format string, args ...any) {
 // names of the other destinations.
 func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 	set := c.Policies.Set
-	subjects := map[string]*subject{}
-	get := func(o istio.Object) *subject {
+	subjects := map[string]*destination{}
+	get := func(o istio.Object) *destination {
 		name := manifest.ObjectName(o)
 		if subjects[name] == nil {
-			subjects[name] = &subject{Result: &Result{For: name, Status: Ready, Reasons: []Reason{}}, object: o}
+			subjects[name] = &destination{Result: &Result{Target: name, Status: Ready, Reasons: []Reason{}}, object: o}
 		}
 		return subjects[name]
 	}
@@ -134,9 +134,9 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 	})
 	for _, name := range slices.Sorted(maps.Keys(subjects)) {
 		s := subjects[name]
-		enforcers, err := c.enforcers(s.object)
+		enforcers, err := c.enforcingProxies(s.object)
 		if err != nil {
-			s.add("undecided", "it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
+			s.addReason("undecided", "it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
@@ -145,7 +145,7 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 			c.checkCronJobs(s, slow)
 		}
 		for _, warning := range h.Warnings {
-			s.add("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+			s.addReason("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
 		}
 		results = append(results, *s.Result)
 	}
@@ -153,13 +153,13 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 }
 
 // enforcers returns the proxies in front of o that have a policy.
-func (c *Check) enforcers(o istio.Object) (proxies []proxypath.Proxy, err error) {
+func (c *Check) enforcingProxies(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.Policies.Set
-	plan, err := proxypath.Find(set, proxypath.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Pods: c.Policies.Pods, Exact: true})
+	plan, err := proxypath.Find(set, proxypath.Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, DefaultPodMode: c.Policies.DefaultPodMode, SkipNameCheck: true})
 	if err != nil {
 		return nil, err
 	}
-	for _, w := range plan.Ways {
+	for _, w := range plan.Paths {
 		for _, p := range w.Proxies {
 			rules, err := istio.Compile(set.PoliciesFor(&p.Target.Target), p.Target.Target)
 			if err != nil {
@@ -175,20 +175,20 @@ func (c *Check) enforcers(o istio.Object) (proxies []proxypath.Proxy, err error)
 
 // checkGaps reports periods in which Prometheus has no sample from an enforcing
 // proxy. It returns the first step in which every such proxy had one.
-func (c *Check) checkGaps(s *subject, h *History, enforcers []proxypath.Proxy) (firstScraped int) {
+func (c *Check) checkGaps(s *destination, h *History, enforcers []proxypath.Proxy) (firstScraped int) {
 	scraped := map[string]stepSet{}
 	for _, p := range enforcers {
 		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, anyZtunnel
 		if p.Enforcer != istio.ByZtunnel {
-			proxy = p.At.Namespace + "/" + p.At.Name
+			proxy = p.Object.Namespace + "/" + p.Object.Name
 		}
 		if p.Enforcer == istio.ByWaypoint {
 			name, reporter = "the waypoint", traffic.ReporterWaypoint
 		}
 		if scraped[name] == nil {
-			scraped[name] = make(stepSet, h.steps)
+			scraped[name] = make(stepSet, h.stepCount)
 		}
-		scraped[name].add(h.proxies[proxy])
+		scraped[name].add(h.scrapedSteps[proxy])
 		for _, call := range s.calls {
 			if call.Reporter == reporter {
 				scraped[name].add(h.edges[call.Edge].steps)
@@ -199,17 +199,17 @@ func (c *Check) checkGaps(s *subject, h *History, enforcers []proxypath.Proxy) (
 		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
 		switch gaps := h.gaps(scraped[name], h.stepAt(h.End.Add(-c.StableFor))); {
 		case !slices.Contains(scraped[name], true):
-			s.add("gap", "Prometheus has no metrics from %s", name)
+			s.addReason("gap", "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.add("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
+			s.addReason("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
-			s.add("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name, len(gaps), gaps[len(gaps)-1])
+			s.addReason("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name, len(gaps), gaps[len(gaps)-1])
 		}
 	}
 	return firstScraped
 }
 
-func (c *Check) checkCalls(s *subject, h *History, firstScraped int) {
+func (c *Check) checkCalls(s *destination, h *History, firstScraped int) {
 	set := c.Policies.Set
 	firstSeen := map[string]time.Time{}
 	received := false
@@ -226,15 +226,15 @@ func (c *Check) checkCalls(s *subject, h *History, firstScraped int) {
 		if target, _ := e.Target(set); target.Kind == "Workload" {
 			from += " to the pods' own addresses"
 		}
-		switch answer, err := c.Policies.Decide(e); {
+		switch decision, err := c.Policies.Decide(e); {
 		case err != nil:
-			s.add("undecided", "calls from %s cannot be evaluated: %v", from, err)
-		case answer.Verdict == traffic.Denied:
-			s.add("denied", "calls from %s would be denied", from)
-		case answer.Verdict == traffic.Unknown:
-			s.add("undecided", "the decision for calls from %s depends on the %s, which metrics do not record; replay an access log instead", from, answer.Why())
-		case answer.Provider != "":
-			s.add("undecided", "the decision for calls from %s depends on extension provider %q", from, answer.Provider)
+			s.addReason("undecided", "calls from %s cannot be evaluated: %v", from, err)
+		case decision.Decision == traffic.Denied:
+			s.addReason("denied", "calls from %s would be denied", from)
+		case decision.Decision == traffic.Unknown:
+			s.addReason("undecided", "the decision for calls from %s depends on the %s, which metrics do not record; replay an access log instead", from, decision.Explain())
+		case decision.Provider != "":
+			s.addReason("undecided", "the decision for calls from %s depends on extension provider %q", from, decision.Provider)
 		default:
 			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil && e.IsFrom(set.WaypointPrincipal(*svc.Waypoint)) {
 				continue // The waypoint reports the real clients.
@@ -245,26 +245,26 @@ func (c *Check) checkCalls(s *subject, h *History, firstScraped int) {
 		}
 	}
 	if !received {
-		s.add("no-traffic", "no traffic was observed")
+		s.addReason("no-traffic", "no traffic was observed")
 	}
 	s.Callers = len(firstSeen)
 	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
 		// A caller in the first step with data may be much older.
-		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.endOf(firstScraped)) {
-			s.add("new-caller", "%s first called within the last %s, so more callers may appear", client, model.Duration(c.StableFor))
+		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.stepEnd(firstScraped)) {
+			s.addReason("new-caller", "%s first called within the last %s, so more callers may appear", client, model.Duration(c.StableFor))
 		}
 	}
 }
 
 // checkCronJobs reports the jobs that might not have run yet and would not be
 // allowed.
-func (c *Check) checkCronJobs(s *subject, jobs []manifest.CronJob) {
+func (c *Check) checkCronJobs(s *destination, jobs []manifest.CronJob) {
 	policies := *c.Policies
-	policies.Choice.For = s.For
+	policies.TargetOptions.For = s.Target
 	for _, job := range jobs {
 		call := traffic.Call{Edge: traffic.Edge{Source: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1}
-		if answer, err := policies.Decide(call.Entry()); err != nil || answer.Verdict != traffic.Allowed {
-			s.add("cronjob", "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
+		if decision, err := policies.Decide(call.Entry()); err != nil || decision.Decision != traffic.Allowed {
+			s.addReason("cronjob", "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
 				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
 		}
 	}

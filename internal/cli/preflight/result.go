@@ -24,10 +24,10 @@ type Result struct {
 
 // Remark is something that is done in another way, in a number of parts of the configuration.
 type Remark struct {
-	Text  string `json:"text"`
-	Parts int    `json:"parts"`
+	Text      string `json:"text"`
+	PartCount int    `json:"parts"`
 	// Part is one of them.
-	Part string `json:"part"`
+	ExamplePart string `json:"part"`
 }
 
 // Service is one of them. Without findings it would be served as now.
@@ -39,80 +39,82 @@ type Service struct {
 // Finding is a setting that would not work as in Envoy.
 type Finding struct {
 	// Refused: requests that the setting concerns would be refused. Otherwise they pass, and somebody could notice a difference.
-	Refused bool `json:"refused"`
+	FailsClosed bool `json:"refused"`
 	// What says what it is, and Why what would come of it.
-	What string `json:"what"`
-	Why  string `json:"why"`
+	Setting string `json:"what"`
+	Effect  string `json:"why"`
 	// Asked is who asks for it: objects by name, or the kind of object that it must be.
-	Asked []string `json:"asked,omitempty"`
+	ConfiguredBy []string `json:"asked,omitempty"`
 }
 
 // Check compiles the configuration as a waypoint would that has these extensions.
 func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
-	report, findings, err := waypoint.DryRun(waypoint.Config{Node: d.Node, Compression: brotli.Libraries(), Extensions: extensions}, d.Resources)
+	report, findings, err := waypoint.DryRun(waypoint.Config{Node: d.Node, Compressors: brotli.Libraries(), Extensions: extensions}, d.Resources)
 	if err != nil {
 		return nil, err
 	}
 	services := map[string][]Finding{}
-	for _, names := range []config.Set{d.Resources.Clusters, d.chains()} {
+	for _, names := range []config.ResourceSet{d.Resources.Clusters, d.chainNames()} {
 		for name := range names {
-			if h := host(name); h != "" {
+			if h := serviceHost(name); h != "" {
 				services[h] = nil
 			}
 		}
 	}
 	add := func(name string, f Finding) {
-		h := host(name)
-		if !slices.ContainsFunc(services[h], func(g Finding) bool { return g.What == f.What && g.Why == f.Why && slices.Equal(g.Asked, f.Asked) }) {
+		h := serviceHost(name)
+		if !slices.ContainsFunc(services[h], func(g Finding) bool {
+			return g.Setting == f.Setting && g.Effect == f.Effect && slices.Equal(g.ConfiguredBy, f.ConfiguredBy)
+		}) {
 			services[h] = append(services[h], f)
 		}
 	}
-	refused := map[part]bool{}
+	failsClosed := map[resourcePart]bool{}
 	for _, f := range findings {
 		if f.Class > xdsfields.Inert {
-			p := part{f.TypeURL, f.Name, f.Part}
-			refused[p] = refused[p] || f.Class == xdsfields.Refused
-			add(cmp.Or(f.Part, f.Name), Finding{Refused: f.Class == xdsfields.Refused, What: f.Path, Why: f.Why, Asked: asked(f.Path, d.asks[p])})
+			p := resourcePart{f.TypeURL, f.Name, f.Part}
+			failsClosed[p] = failsClosed[p] || f.Class == xdsfields.FailClosed
+			add(cmp.Or(f.Part, f.Name), Finding{FailsClosed: f.Class == xdsfields.FailClosed, Setting: f.Path, Effect: f.Reason, ConfiguredBy: configuringObjects(f.Path, d.sourceObjects[p])})
 		}
 	}
-	for _, r := range report.Behind {
+	for _, r := range report.Unapplied {
 		chain := ""
 		if _, name, ok := strings.Cut(r.Resource, ", filter chain "); ok {
 			chain = name
 		}
-		if p := (part{r.TypeURL, r.Name, chain}); !refused[p] { // its fields have not told already
-			add(cmp.Or(chain, r.Name), Finding{Refused: true, What: r.Resource, Why: r.Reason, Asked: d.asks[p]})
+		if p := (resourcePart{r.TypeURL, r.Name, chain}); !failsClosed[p] { // its fields have not told already
+			add(cmp.Or(chain, r.Name), Finding{FailsClosed: true, Setting: r.Resource, Effect: r.Reason, ConfiguredBy: d.sourceObjects[p]})
 		}
 	}
 	r := &Result{}
 	for _, n := range report.Notes {
 		if i := slices.IndexFunc(r.Remarks, func(m Remark) bool { return m.Text == n.Text }); i >= 0 {
-			r.Remarks[i].Parts++
+			r.Remarks[i].PartCount++
 			continue
 		}
 		r.Remarks = append(r.Remarks, Remark{n.Text, 1, n.Resource})
 	}
-	for _, text := range d.unknown {
-		add("", Finding{What: "Envoy is newer than this gowaypoint version", Why: text})
+	for _, text := range d.unknownFieldErrors {
+		add("", Finding{Setting: "Envoy is newer than this gowaypoint version", Effect: text})
 	}
 	for _, h := range slices.Sorted(maps.Keys(services)) {
-		slices.SortStableFunc(services[h], func(a, b Finding) int { return order(b.Refused) - order(a.Refused) })
+		slices.SortStableFunc(services[h], func(a, b Finding) int { return boolToInt(b.FailsClosed) - boolToInt(a.FailsClosed) })
 		r.Services = append(r.Services, Service{h, services[h]})
 	}
 	return r, nil
 }
 
-func order(refused bool) int {
-	if refused {
+func boolToInt(failsClosed bool) int {
+	if failsClosed {
 		return 1
 	}
 	return 0
 }
 
 // chains are the names of all filter chains, as the keys of a set.
-func (d *Dump) chains() config.Set {
-	out := config.Set{}
-	for p := range d.asks {
+func (d *Dump) chainNames() config.ResourceSet {
+	out := config.ResourceSet{}
+	for p := range d.sourceObjects {
 		if p.chain != "" {
 			out[p.chain] = config.Resource{}
 		}
@@ -121,18 +123,18 @@ func (d *Dump) chains() config.Set {
 }
 
 // ofService is how istiod names clusters and filter chains: DIRECTION|PORT|SUBSET|HOST.
-var ofService = regexp.MustCompile(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
+var serviceNamePattern = regexp.MustCompile(`^[a-z-]+\|\d+\|[^|]*\|([^|]+)$`)
 
 // host is the service that a cluster or chain is of; "" if it is of all.
-func host(name string) string {
-	if m := ofService.FindStringSubmatch(name); m != nil {
+func serviceHost(name string) string {
+	if m := serviceNamePattern.FindStringSubmatch(name); m != nil {
 		return m[1]
 	}
 	return ""
 }
 
 // kinds tell which kind of object asks for a field, by the beginning of the message's name. The first that fits counts.
-var kinds = []struct{ message, kind string }{
+var objectKindsByMessage = []struct{ message, kind string }{
 	{"envoy.extensions.filters.http.wasm.", "WasmPlugin"},
 	{"envoy.extensions.filters.network.wasm.", "WasmPlugin"},
 	{"envoy.extensions.wasm.", "WasmPlugin"},
@@ -154,8 +156,8 @@ var kinds = []struct{ message, kind string }{
 }
 
 // asked says who asks for a field: of the objects that istiod names beside it those of the right kind, else the kind.
-func asked(path string, named []string) []string {
-	for _, k := range kinds {
+func configuringObjects(path string, named []string) []string {
+	for _, k := range objectKindsByMessage {
 		if !strings.HasPrefix(path, k.message) {
 			continue
 		}

@@ -40,7 +40,7 @@ func IsNotFound(err error) bool {
 	return errors.As(err, &status) && status.Code == http.StatusNotFound
 }
 
-func open(ctx context.Context, url string) (io.ReadCloser, error) {
+func openURL(ctx context.Context, url string) (io.ReadCloser, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func open(ctx context.Context, url string) (io.ReadCloser, error) {
 func Fetch(ctx context.Context, url string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	body, err := open(ctx, url)
+	body, err := openURL(ctx, url)
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +73,7 @@ func Fetch(ctx context.Context, url string) ([]byte, error) {
 // empty first line and the heartbeats. It returns when the stream ends or emit
 // fails. The error is never nil.
 func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) error {
-	body, err := open(ctx, url)
+	body, err := openURL(ctx, url)
 	if err != nil {
 		return err
 	}

@@ -67,10 +67,10 @@ type containerState struct {
 
 // List returns the pods of a Gateway, omitting those that will not run again.
 func List(ctx context.Context, k kubectl.Command, namespace, gateway string) ([]Pod, error) {
-	return list(ctx, k, namespace, GatewayLabel+"="+gateway)
+	return listPods(ctx, k, namespace, GatewayLabel+"="+gateway)
 }
 
-func list(ctx context.Context, k kubectl.Command, namespace, selector string) ([]Pod, error) {
+func listPods(ctx context.Context, k kubectl.Command, namespace, selector string) ([]Pod, error) {
 	var pods struct {
 		Items []Pod `json:"items"`
 	}
@@ -92,7 +92,7 @@ func (p *Pod) Image() string {
 	return image
 }
 
-func (p *Pod) proxy() (status containerStatus) {
+func (p *Pod) proxyStatus() (status containerStatus) {
 	for i, c := range p.Status.Containers {
 		if i == 0 || c.Name == ProxyContainer {
 			status = c
@@ -102,7 +102,7 @@ func (p *Pod) proxy() (status containerStatus) {
 }
 
 // Running reports whether the proxy's process is running.
-func (p *Pod) Running() bool { return p.proxy().State.Running != nil }
+func (p *Pod) Running() bool { return p.proxyStatus().State.Running != nil }
 
 // Terminating reports whether the pod has been deleted.
 func (p *Pod) Terminating() bool { return p.Metadata.DeletionTimestamp != "" }
@@ -120,45 +120,45 @@ func (p *Pod) Ready() bool {
 }
 
 // An Obstacle is the reason why a pod is not ready.
-type Obstacle struct {
+type NotReadyReason struct {
 	// Reason is the Kubernetes reason, such as ImagePullBackOff.
 	Reason, Message string
 	// Failing is false for the stages of a normal start.
 	Failing bool
 }
 
-func (o Obstacle) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }
+func (o NotReadyReason) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }
 
 // Obstacle returns the reason why a pod that is not ready is in that state.
-func (p *Pod) Obstacle() Obstacle {
+func (p *Pod) NotReadyReason() NotReadyReason {
 	for _, c := range p.Status.Conditions {
 		if c.Type == "PodScheduled" && c.Status == "False" {
-			return Obstacle{c.Reason, c.Message, true}
+			return NotReadyReason{c.Reason, c.Message, true}
 		}
 	}
 	for _, c := range slices.Concat(p.Status.InitContainers, p.Status.Containers) {
 		waiting, exit := c.State.Waiting, c.State.Terminated
 		switch {
 		case exit != nil && exit.ExitCode != 0:
-			return Obstacle{exit.Reason, fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode), true}
+			return NotReadyReason{exit.Reason, fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode), true}
 		case waiting == nil, waiting.Reason == "ContainerCreating", waiting.Reason == "PodInitializing":
 		case c.LastState.Terminated != nil && waiting.Reason == "CrashLoopBackOff":
 			last := c.LastState.Terminated
 			message := fmt.Sprintf("container %s exited with code %d (%s)", c.Name, last.ExitCode, last.Reason)
-			return Obstacle{waiting.Reason, message, true}
+			return NotReadyReason{waiting.Reason, message, true}
 		default:
-			return Obstacle{waiting.Reason, waiting.Message, true}
+			return NotReadyReason{waiting.Reason, waiting.Message, true}
 		}
 	}
 	if p.Running() {
-		return Obstacle{Reason: "Running", Message: "the readiness probe has not succeeded"}
+		return NotReadyReason{Reason: "Running", Message: "the readiness probe has not succeeded"}
 	}
-	return Obstacle{Reason: "ContainerCreating"}
+	return NotReadyReason{Reason: "ContainerCreating"}
 }
 
 // Hint returns advice for a pod in namespace that is not ready.
 func (p *Pod) Hint(namespace string) string {
-	reason := p.Obstacle().Reason
+	reason := p.NotReadyReason().Reason
 	switch {
 	case strings.Contains(reason, "Image"):
 		return fmt.Sprintf("Check that image %s exists and that the nodes can pull it.", p.Image())

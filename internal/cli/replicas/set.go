@@ -18,10 +18,10 @@ import (
 const (
 	// A new pod opens its admin port within moments and receives traffic soon
 	// after, so the first retries are quick.
-	minRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
+	minRetryDelay, maxRetryDelay = 100 * time.Millisecond, 5 * time.Second
 	// drainInterval is how often a terminating pod is sampled. Requests that it
 	// completes after its last sample are not counted.
-	drainInterval = 200 * time.Millisecond
+	drainSampleInterval = 200 * time.Millisecond
 )
 
 // A Set is the changing set of a waypoint's pods. Its methods may be called
@@ -35,29 +35,29 @@ type Set struct {
 	mu       sync.Mutex
 	replicas map[string]*replica // by pod UID and restart count
 	listErr  error
-	totals   *totals
+	totals   *counterTotals
 	changed  chan struct{} // closed and replaced when a replica changes
 }
 
 // A replica is one run of a pod's proxy container.
 type replica struct {
 	name     string
-	sampling sync.Mutex // keeps samples in order
+	sampleMu sync.Mutex // keeps samples in order
 
 	// The remaining fields are guarded by Set.mu.
 	stop        context.CancelFunc // nil until the container runs
 	tunnel      *kubectl.Tunnel    // nil while disconnected
 	err         error              // why the replica is disconnected, if known
 	terminating bool
-	removed     bool       // the pod is gone, or its container has restarted
-	last        *admin.Top // the baseline for the next sample; nil if there is none
+	removed     bool               // the pod is gone, or its container has restarted
+	lastSample  *admin.TopSnapshot // the baseline for the next sample; nil if there is none
 }
 
 // Follow connects to the pods of a Gateway and tracks them until Close is
 // called. If gateway is empty, it selects the namespace's only waypoint, or the
 // one named "waypoint". It fails if it cannot connect to any pod.
 func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
-	gateway, pods, err := discover(ctx, k, namespace, gateway)
+	gateway, pods, err := discoverGateway(ctx, k, namespace, gateway)
 	if err != nil {
 		return nil, err
 	}
@@ -66,8 +66,8 @@ func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (
 		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
 		replicas: map[string]*replica{}, totals: newTotals(), changed: make(chan struct{}),
 	}
-	s.update(ctx, pods)
-	s.workers.Go(func() { s.track(ctx, pods) })
+	s.updateReplicas(ctx, pods)
+	s.workers.Go(func() { s.trackPods(ctx, pods) })
 	if err := s.awaitFirstAttempts(ctx); err != nil {
 		s.Close()
 		return nil, err
@@ -76,8 +76,8 @@ func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (
 }
 
 // discover returns the name and the pods of the Gateway to follow.
-func discover(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
-	pods, err := list(ctx, k, namespace, GatewayLabel)
+func discoverGateway(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
+	pods, err := listPods(ctx, k, namespace, GatewayLabel)
 	if err != nil {
 		return "", nil, err
 	}
@@ -117,13 +117,13 @@ func (s *Set) awaitFirstAttempts(ctx context.Context) error {
 		s.mu.Lock()
 		pending, connected, changed := false, false, s.changed
 		var errs []error
-		for _, r := range s.sorted() {
+		for _, r := range s.sortedReplicas() {
 			pending = pending || r.tunnel == nil && r.err == nil
 			connected = connected || r.tunnel != nil
 			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.err))
 		}
 		if !pending {
-			s.totals.started = true
+			s.totals.baselineTaken = true
 		}
 		s.mu.Unlock()
 		if !pending && connected {
@@ -153,23 +153,23 @@ func (s *Set) Close() {
 }
 
 // update connects to new pods and disconnects from those that are gone.
-func (s *Set) update(ctx context.Context, pods []Pod) {
+func (s *Set) updateReplicas(ctx context.Context, pods []Pod) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	current := map[string]*replica{}
 	for i := range pods {
 		p := &pods[i]
-		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxy().Restarts)
-		r := cmp.Or(s.replicas[id], &replica{name: p.Name(), last: &admin.Top{}})
+		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxyStatus().Restarts)
+		r := cmp.Or(s.replicas[id], &replica{name: p.Name(), lastSample: &admin.TopSnapshot{}})
 		current[id], r.terminating = r, p.Terminating()
 		switch {
 		case r.stop != nil:
 		case p.Running():
 			running, stop := context.WithCancel(ctx)
 			r.stop, r.err = stop, nil
-			s.workers.Go(func() { s.maintain(running, r) })
+			s.workers.Go(func() { s.keepConnected(running, r) })
 		default:
-			r.err = errors.New(p.Obstacle().String())
+			r.err = errors.New(p.NotReadyReason().String())
 		}
 	}
 	for id, r := range s.replicas {
@@ -183,21 +183,21 @@ func (s *Set) update(ctx context.Context, pods []Pod) {
 }
 
 // maintain keeps a replica connected until ctx is canceled.
-func (s *Set) maintain(ctx context.Context, r *replica) {
-	for delay := minRetry; ; delay = min(delay*3/2, maxRetry) {
+func (s *Set) keepConnected(ctx context.Context, r *replica) {
+	for delay := minRetryDelay; ; delay = min(delay*3/2, maxRetryDelay) {
 		began := time.Now()
 		err := s.connect(ctx, r)
 		s.mu.Lock()
 		// Without a new baseline, all requests of the outage would be counted
 		// in one interval. A pod that is only just starting keeps its zero one.
-		if r.tunnel != nil || !s.totals.started || delay == maxRetry {
-			r.last = nil
+		if r.tunnel != nil || !s.totals.baselineTaken || delay == maxRetryDelay {
+			r.lastSample = nil
 		}
 		r.tunnel, r.err = nil, err
 		s.notify()
 		s.mu.Unlock()
-		if time.Since(began) > maxRetry {
-			delay = minRetry
+		if time.Since(began) > maxRetryDelay {
+			delay = minRetryDelay
 		}
 		if !sleep(ctx, delay) {
 			return
@@ -226,7 +226,7 @@ func (s *Set) connect(ctx context.Context, r *replica) error {
 		select {
 		case <-tunnel.Done():
 			return errors.New("the connection was lost")
-		case <-time.After(drainInterval):
+		case <-time.After(drainSampleInterval):
 		}
 		s.mu.Lock()
 		terminating := r.terminating
@@ -246,15 +246,15 @@ func (s *Set) notify() {
 }
 
 // sorted returns the replicas by name. s.mu must be held.
-func (s *Set) sorted() []*replica {
+func (s *Set) sortedReplicas() []*replica {
 	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
 }
 
 // coverage describes which replicas a result includes. The results map has a
 // nil error for each included replica. s.mu must be held.
-func (s *Set) coverage(results map[*replica]error) *admin.Coverage {
-	c := &admin.Coverage{}
-	for _, r := range s.sorted() {
+func (s *Set) coverage(results map[*replica]error) *admin.ReplicaCoverage {
+	c := &admin.ReplicaCoverage{}
+	for _, r := range s.sortedReplicas() {
 		err, tried := results[r]
 		switch {
 		case tried && err == nil:
@@ -274,7 +274,7 @@ func (s *Set) coverage(results map[*replica]error) *admin.Coverage {
 }
 
 // each calls f concurrently for every connected replica and returns its errors.
-func (s *Set) each(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
+func (s *Set) forEachReplica(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
 	results := map[*replica]error{}
 	var calls sync.WaitGroup
 	s.mu.Lock()
@@ -298,7 +298,7 @@ func (s *Set) each(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
 func (s *Set) Get(ctx context.Context, path string) (map[string][]byte, error) {
 	var mu sync.Mutex
 	bodies := map[string][]byte{}
-	results := s.each(func(r *replica, tunnel *kubectl.Tunnel) error {
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.Tunnel) error {
 		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
 		if err == nil {
 			mu.Lock()

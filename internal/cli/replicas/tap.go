@@ -22,7 +22,7 @@ type tapEvent struct {
 // Both are called from the calling goroutine. Tap returns nil when ctx is
 // canceled, and an error if emit fails or no replica accepts the stream.
 func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLine) error,
-	report func(*admin.Coverage),
+	report func(*admin.ReplicaCoverage),
 ) error {
 	var streams sync.WaitGroup
 	defer streams.Wait()
@@ -32,7 +32,7 @@ func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLi
 	events := make(chan tapEvent)
 	active := map[*replica]bool{}
 	results := map[*replica]error{}
-	var reported *admin.Coverage
+	var reported *admin.ReplicaCoverage
 	for refresh, changed := true, (<-chan struct{})(nil); ; {
 		if refresh {
 			s.mu.Lock()

@@ -14,35 +14,35 @@ import (
 
 // Top samples every replica and returns the merged /top response. Its counters
 // never decrease: they keep the requests of replicas that have since exited.
-func (s *Set) Top(ctx context.Context) *admin.Top {
+func (s *Set) Top(ctx context.Context) *admin.TopSnapshot {
 	at := time.Now() // An unresponsive replica must not shift the interval.
-	results := s.each(func(r *replica, tunnel *kubectl.Tunnel) error { return s.sample(ctx, r, tunnel) })
+	results := s.forEachReplica(func(r *replica, tunnel *kubectl.Tunnel) error { return s.sample(ctx, r, tunnel) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.totals.snapshot()
 	t.Node, t.At, t.Replicas = s.Name(), at, s.coverage(results)
-	t.Problems, t.Control.Connected = []problems.Problem{}, t.Replicas.Covered > 0
-	for _, r := range s.sorted() {
-		if err, tried := results[r]; tried && err == nil && r.last != nil && !r.terminating {
-			mergeHealth(t, r.name, r.last)
+	t.Problems, t.ControlPlane.Connected = []problems.Problem{}, t.Replicas.Covered > 0
+	for _, r := range s.sortedReplicas() {
+		if err, tried := results[r]; tried && err == nil && r.lastSample != nil && !r.terminating {
+			mergeHealth(t, r.name, r.lastSample)
 		}
 	}
 	if t.State == "" {
-		t.Waiting = "no replica is available"
+		t.NotReadyReason = "no replica is available"
 	}
 	return t
 }
 
 // mergeHealth adds a replica's state and problems to t. The waypoint is live if
 // any replica is, and connected to istiod only if all replicas are.
-func mergeHealth(t *admin.Top, pod string, one *admin.Top) {
+func mergeHealth(t *admin.TopSnapshot, pod string, one *admin.TopSnapshot) {
 	if t.State != "LIVE" {
-		t.State, t.Waiting = one.State, one.Waiting
+		t.State, t.NotReadyReason = one.State, one.NotReadyReason
 	}
-	if t.Control.Connected {
-		t.Control = one.Control
-		if !one.Control.Connected {
-			t.Control.Error = "pod " + pod + ": " + cmp.Or(one.Control.Error, "not connected")
+	if t.ControlPlane.Connected {
+		t.ControlPlane = one.ControlPlane
+		if !one.ControlPlane.Connected {
+			t.ControlPlane.Error = "pod " + pod + ": " + cmp.Or(one.ControlPlane.Error, "not connected")
 		}
 	}
 	for _, p := range one.Problems {
@@ -56,10 +56,10 @@ func mergeHealth(t *admin.Top, pod string, one *admin.Top) {
 
 // sample reads a replica's /top and adds the increase to the totals.
 func (s *Set) sample(ctx context.Context, r *replica, tunnel *kubectl.Tunnel) error {
-	r.sampling.Lock()
-	defer r.sampling.Unlock()
+	r.sampleMu.Lock()
+	defer r.sampleMu.Unlock()
 	body, err := Fetch(ctx, "http://"+tunnel.Address+"/top")
-	now := &admin.Top{}
+	now := &admin.TopSnapshot{}
 	if err == nil {
 		err = json.Unmarshal(body, now)
 	}
@@ -67,13 +67,13 @@ func (s *Set) sample(ctx context.Context, r *replica, tunnel *kubectl.Tunnel) er
 	defer s.mu.Unlock()
 	if err != nil {
 		if r.tunnel != nil && ctx.Err() == nil {
-			r.last = nil // See maintain.
+			r.lastSample = nil // See maintain.
 		}
 		return err
 	}
-	if r.last != nil {
-		s.totals.add(r.last, now)
+	if r.lastSample != nil {
+		s.totals.add(r.lastSample, now)
 	}
-	r.last = now
+	r.lastSample = now
 	return nil
 }

@@ -14,17 +14,17 @@ import (
 
 // totals accumulates the increases of all replicas' counters. Summing their
 // current values instead would drop whenever a replica exits.
-type totals struct {
+type counterTotals struct {
 	since time.Time
 	// started is set after the first sample of the initial replicas. Their route
 	// counts date from another client's session and are only a baseline.
-	started              bool
+	baselineTaken        bool
 	routes               map[metrics.RouteKey]*routeTotals
-	policies             map[admin.TopPolicy]uint64 // keys have Decisions set to 0
-	failures             map[failureKey]diagnosis.Count
+	policies             map[admin.PolicyDecisionCount]uint64 // keys have Decisions set to 0
+	failures             map[failureKey]diagnosis.FailureCount
 	causes               map[failures.Cause]string
 	callers              map[metrics.CallerKey]metrics.CallerCounts
-	applicationResponses map[failureKey]diagnosis.Count
+	applicationResponses map[failureKey]diagnosis.FailureCount
 }
 
 type routeTotals struct {
@@ -37,20 +37,20 @@ type failureKey struct {
 	cluster, service, route, id string
 }
 
-func keyOf(f *diagnosis.Count) failureKey {
+func newFailureKey(f *diagnosis.FailureCount) failureKey {
 	return failureKey{f.Cause, f.Cluster, f.Service, f.Route, f.ID}
 }
 
-func newTotals() *totals {
-	return &totals{
-		since: time.Now(), routes: map[metrics.RouteKey]*routeTotals{}, policies: map[admin.TopPolicy]uint64{},
-		failures: map[failureKey]diagnosis.Count{}, causes: map[failures.Cause]string{},
-		callers: map[metrics.CallerKey]metrics.CallerCounts{}, applicationResponses: map[failureKey]diagnosis.Count{},
+func newTotals() *counterTotals {
+	return &counterTotals{
+		since: time.Now(), routes: map[metrics.RouteKey]*routeTotals{}, policies: map[admin.PolicyDecisionCount]uint64{},
+		failures: map[failureKey]diagnosis.FailureCount{}, causes: map[failures.Cause]string{},
+		callers: map[metrics.CallerKey]metrics.CallerCounts{}, applicationResponses: map[failureKey]diagnosis.FailureCount{},
 	}
 }
 
 // increase returns how much a counter has grown, allowing for a reset.
-func increase(before, now uint64) uint64 {
+func counterIncrease(before, now uint64) uint64 {
 	if now < before {
 		return now
 	}
@@ -58,12 +58,12 @@ func increase(before, now uint64) uint64 {
 }
 
 // add adds the increase between two samples of one replica.
-func (t *totals) add(before, now *admin.Top) {
-	if t.started {
+func (t *counterTotals) add(before, now *admin.TopSnapshot) {
+	if t.baselineTaken {
 		t.addRoutes(before, now)
 		t.addCallers(before, now)
 	}
-	decisions := map[admin.TopPolicy]uint64{}
+	decisions := map[admin.PolicyDecisionCount]uint64{}
 	for _, p := range before.Policies {
 		n := p.Decisions
 		p.Decisions = 0
@@ -72,7 +72,7 @@ func (t *totals) add(before, now *admin.Top) {
 	for _, p := range now.Policies {
 		n := p.Decisions
 		p.Decisions = 0
-		t.policies[p] += increase(decisions[p], n)
+		t.policies[p] += counterIncrease(decisions[p], n)
 	}
 	addFailures(t.failures, before.Failures, now.Failures)
 	addFailures(t.applicationResponses, before.ApplicationResponses, now.ApplicationResponses)
@@ -81,15 +81,15 @@ func (t *totals) add(before, now *admin.Top) {
 
 // addFailures adds the increase from before to now to totals, which keeps the
 // latest example of each failure.
-func addFailures(totals map[failureKey]diagnosis.Count, before, now []diagnosis.Count) {
+func addFailures(totals map[failureKey]diagnosis.FailureCount, before, now []diagnosis.FailureCount) {
 	previous := map[failureKey]uint64{}
 	for i := range before {
-		previous[keyOf(&before[i])] = before[i].Count
+		previous[newFailureKey(&before[i])] = before[i].Count
 	}
 	for _, f := range now {
-		key := keyOf(&f)
+		key := newFailureKey(&f)
 		total, known := totals[key]
-		count := total.Count + increase(previous[key], f.Count)
+		count := total.Count + counterIncrease(previous[key], f.Count)
 		if !known || f.Last.After(total.Last) {
 			total = f
 		}
@@ -98,7 +98,7 @@ func addFailures(totals map[failureKey]diagnosis.Count, before, now []diagnosis.
 	}
 }
 
-func (t *totals) addCallers(before, now *admin.Top) {
+func (t *counterTotals) addCallers(before, now *admin.TopSnapshot) {
 	previous := map[metrics.CallerKey]metrics.CallerCounts{}
 	if before.Since.Equal(now.Since) { // Otherwise the proxy has restarted the count.
 		for _, c := range before.Callers {
@@ -107,14 +107,14 @@ func (t *totals) addCallers(before, now *admin.Top) {
 	}
 	for _, c := range now.Callers {
 		old, total := previous[c.CallerKey], t.callers[c.CallerKey]
-		c.Requests = total.Requests + increase(old.Requests, c.Requests)
-		c.Errors = total.Errors + increase(old.Errors, c.Errors)
-		c.Denied = total.Denied + increase(old.Denied, c.Denied)
+		c.Requests = total.Requests + counterIncrease(old.Requests, c.Requests)
+		c.Errors = total.Errors + counterIncrease(old.Errors, c.Errors)
+		c.Denied = total.Denied + counterIncrease(old.Denied, c.Denied)
 		t.callers[c.CallerKey] = c
 	}
 }
 
-func (t *totals) addRoutes(before, now *admin.Top) {
+func (t *counterTotals) addRoutes(before, now *admin.TopSnapshot) {
 	previous := map[metrics.RouteKey]metrics.RouteCounts{}
 	if before.Since.Equal(now.Since) { // Otherwise the proxy has restarted the count.
 		for _, r := range before.Routes {
@@ -127,24 +127,24 @@ func (t *totals) addRoutes(before, now *admin.Top) {
 			total = &routeTotals{durations: map[uint64]uint64{}}
 			t.routes[r.RouteKey] = total
 		}
-		total.requests += increase(old.Requests, r.Requests)
-		total.errors += increase(old.Errors, r.Errors)
-		total.denied += increase(old.Denied, r.Denied)
+		total.requests += counterIncrease(old.Requests, r.Requests)
+		total.errors += counterIncrease(old.Errors, r.Errors)
+		total.denied += counterIncrease(old.Denied, r.Denied)
 		buckets := map[uint64]uint64{}
 		for _, d := range old.Durations {
 			buckets[d.Micros] = d.Count
 		}
 		for _, d := range r.Durations {
-			total.durations[d.Micros] += increase(buckets[d.Micros], d.Count)
+			total.durations[d.Micros] += counterIncrease(buckets[d.Micros], d.Count)
 		}
 	}
 }
 
 // snapshot returns a copy of the totals in a stable order.
-func (t *totals) snapshot() *admin.Top {
-	out := &admin.Top{
-		Since: t.since, Routes: []metrics.RouteCounts{}, Policies: []admin.TopPolicy{},
-		Failures: slices.AppendSeq([]diagnosis.Count{}, maps.Values(t.failures)), Causes: maps.Clone(t.causes),
+func (t *counterTotals) snapshot() *admin.TopSnapshot {
+	out := &admin.TopSnapshot{
+		Since: t.since, Routes: []metrics.RouteCounts{}, Policies: []admin.PolicyDecisionCount{},
+		Failures: slices.AppendSeq([]diagnosis.FailureCount{}, maps.Values(t.failures)), Causes: maps.Clone(t.causes),
 	}
 	for key, total := range t.routes {
 		r := metrics.RouteCounts{RouteKey: key, Requests: total.requests, Errors: total.errors, Denied: total.denied}
@@ -160,11 +160,11 @@ func (t *totals) snapshot() *admin.Top {
 	slices.SortFunc(out.Routes, func(a, b metrics.RouteCounts) int {
 		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
 	})
-	slices.SortFunc(out.Policies, func(a, b admin.TopPolicy) int {
+	slices.SortFunc(out.Policies, func(a, b admin.PolicyDecisionCount) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
 			cmp.Compare(a.Result, b.Result), cmp.Compare(a.Enforcement, b.Enforcement))
 	})
-	latestFirst := func(a, b diagnosis.Count) int { return b.Last.Compare(a.Last) }
+	latestFirst := func(a, b diagnosis.FailureCount) int { return b.Last.Compare(a.Last) }
 	slices.SortFunc(out.Failures, latestFirst)
 	out.ApplicationResponses = slices.SortedFunc(maps.Values(t.applicationResponses), latestFirst)
 	out.Callers = slices.SortedFunc(maps.Values(t.callers), func(a, b metrics.CallerCounts) int {

@@ -11,24 +11,24 @@ import (
 )
 
 // sampleOf returns a /top response with n requests that each took micros.
-func sampleOf(since int64, n, micros uint64) *admin.Top {
-	return &admin.Top{
+func topSample(since int64, n, micros uint64) *admin.TopSnapshot {
+	return &admin.TopSnapshot{
 		Since: time.Unix(since, 0),
 		Routes: []metrics.RouteCounts{{
 			RouteKey: metrics.RouteKey{Service: "cart"}, Requests: n,
 			Durations: []metrics.DurationCount{{Micros: micros, Count: n}},
 		}},
-		Policies: []admin.TopPolicy{{Policy: "shop/read", Decisions: n}},
-		Failures: []diagnosis.Count{{ID: "x", Count: n}},
+		Policies: []admin.PolicyDecisionCount{{Policy: "shop/read", Decisions: n}},
+		Failures: []diagnosis.FailureCount{{ID: "x", Count: n}},
 	}
 }
 
 func TestTotalsAddHistograms(t *testing.T) {
 	totals := newTotals()
-	totals.add(&admin.Top{}, sampleOf(1, 500, 9000)) // Another client was already watching.
-	totals.started = true
-	totals.add(sampleOf(1, 500, 9000), sampleOf(1, 502, 9000))
-	totals.add(&admin.Top{}, sampleOf(2, 98, 1000)) // A new pod.
+	totals.add(&admin.TopSnapshot{}, topSample(1, 500, 9000)) // Another client was already watching.
+	totals.baselineTaken = true
+	totals.add(topSample(1, 500, 9000), topSample(1, 502, 9000))
+	totals.add(&admin.TopSnapshot{}, topSample(2, 98, 1000)) // A new pod.
 
 	got := totals.snapshot()
 	want := []metrics.DurationCount{{Micros: 1000, Count: 98}, {Micros: 9000, Count: 2}}
@@ -42,9 +42,9 @@ func TestTotalsAddHistograms(t *testing.T) {
 
 func TestTotalsSurviveCounterReset(t *testing.T) {
 	totals := newTotals()
-	totals.started = true
-	totals.add(&admin.Top{}, sampleOf(1, 10, 1000))
-	totals.add(sampleOf(1, 10, 1000), sampleOf(2, 15, 1000))
+	totals.baselineTaken = true
+	totals.add(&admin.TopSnapshot{}, topSample(1, 10, 1000))
+	totals.add(topSample(1, 10, 1000), topSample(2, 15, 1000))
 	if got := totals.snapshot().Routes[0].Requests; got != 25 {
 		t.Errorf("requests = %d, want 25", got)
 	}

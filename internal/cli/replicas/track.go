@@ -19,11 +19,11 @@ const (
 )
 
 // track keeps the set in step with the cluster, starting from the given pods.
-func (s *Set) track(ctx context.Context, pods []Pod) {
+func (s *Set) trackPods(ctx context.Context, pods []Pod) {
 	for mayWatch := true; ctx.Err() == nil; {
 		next := time.Now().Add(relistInterval)
 		if mayWatch {
-			mayWatch = !kubectl.IsForbidden(s.watch(ctx, pods))
+			mayWatch = !kubectl.IsForbidden(s.watchPods(ctx, pods))
 		}
 		if !sleep(ctx, time.Until(next)) {
 			return
@@ -41,13 +41,13 @@ func (s *Set) track(ctx context.Context, pods []Pod) {
 				return
 			}
 		}
-		s.update(ctx, pods)
+		s.updateReplicas(ctx, pods)
 	}
 }
 
 // watch applies pod events to the set as they arrive. A new pod receives traffic
 // about a second after it starts, which is too soon for polling.
-func (s *Set) watch(ctx context.Context, pods []Pod) error {
+func (s *Set) watchPods(ctx context.Context, pods []Pod) error {
 	limited, cancel := context.WithTimeout(ctx, watchDuration)
 	defer cancel()
 	var pending []byte
@@ -69,7 +69,7 @@ func (s *Set) watch(ctx context.Context, pods []Pod) error {
 		if event.Type != "DELETED" && !event.Object.Finished() {
 			pods = append(pods, event.Object)
 		}
-		s.update(ctx, pods)
+		s.updateReplicas(ctx, pods)
 	}, "get", "pods", "-n", s.namespace, "-l", GatewayLabel+"="+s.gateway, "--watch", "--output-watch-events",
 		"-o", "json")
 }

@@ -20,45 +20,45 @@ const propagationDelay = 2 * time.Second
 // avoids that: it is configured for the Service but receives no traffic. Istio
 // versions before 1.32 ignore the canary, so for them these steps do nothing.
 type handover struct {
-	prepare []Step // configure the waypoint that gains traffic
-	shift   []Step // move the traffic while both waypoints are configured
+	prepareSteps []Step // configure the waypoint that gains traffic
+	shiftSteps   []Step // move the traffic while both waypoints are configured
 }
 
 // add plans the move of a Service to the given percentage for a waypoint. It
 // returns the Service as it will be after the handover, which leaves only the
 // final labels to be set.
-func (h *handover) add(f *Found, s *object, to place, percent int) (*object, error) {
-	own, _ := led(s, useWaypoint, useNamespace)
-	canary, shared := led(s, useCanary, canaryNamespace)
-	rest := f.restOf(s, to)
-	_, inheritsCanary := f.Namespace.Metadata.Labels[useCanary]
-	resumed := own == to && canary == rest && s.Metadata.Annotations[canaryWeight] == "0"
-	if rest.namespace != f.name() || f.gateway(rest.name) == nil || inheritsCanary || shared && canary != to && !resumed {
+func (h *handover) addService(f *NamespaceState, s *kubeObject, to waypointRef, percent int) (*kubeObject, error) {
+	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	rest := f.fallbackWaypoint(s, to)
+	_, inheritsCanary := f.Namespace.Metadata.Labels[canaryLabel]
+	resumed := own == to && canary == rest && s.Metadata.Annotations[canaryWeightAnnotation] == "0"
+	if rest.namespace != f.namespaceName() || f.findGateway(rest.name) == nil || inheritsCanary || shared && canary != to && !resumed {
 		return s, nil // There is no second waypoint, or the canary label is in use.
 	}
-	var state fields
+	var state jsonObject
 	if err := json.Unmarshal(s.raw, &state); err != nil {
 		return nil, err
 	}
 	record := func(phase *[]Step, step Step) {
-		*phase, state = append(*phase, step), merge(state, step.change.patch)
+		*phase, state = append(*phase, step), mergePatch(state, step.change.patch)
 	}
-	prepare := func(waypoint place) {
-		labels := fields{useCanary: waypoint.name}
-		if _, set := s.Metadata.Labels[canaryNamespace]; set {
-			labels[canaryNamespace] = nil
+	prepare := func(waypoint waypointRef) {
+		labels := jsonObject{canaryLabel: waypoint.name}
+		if _, set := s.Metadata.Labels[canaryNamespaceLabel]; set {
+			labels[canaryNamespaceLabel] = nil
 		}
-		record(&h.prepare, annotate(s, fields{canaryWeight: "0"}))
-		record(&h.prepare, relabel(s, labels))
+		record(&h.prepareSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: "0"}))
+		record(&h.prepareSteps, labelStep(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
 	case own == to && percent < 100:
 		prepare(rest)
 		// The waypoints swap roles, so the labels and the weight must change together.
-		record(&h.shift, patched(s, fields{"metadata": fields{
-			"labels":      fields{useWaypoint: back(s), useCanary: to.name},
-			"annotations": fields{canaryWeight: weight, before: nil},
+		record(&h.shiftSteps, patchStep(s, jsonObject{"metadata": jsonObject{
+			"labels":      jsonObject{useWaypointLabel: previousWaypointLabel(s), canaryLabel: to.name},
+			"annotations": jsonObject{canaryWeightAnnotation: weight, previousWaypointAnnotation: nil},
 		}}))
 	case own == to, !shared && percent == 0:
 	default:
@@ -66,22 +66,22 @@ func (h *handover) add(f *Found, s *object, to place, percent int) (*object, err
 			prepare(to)
 		}
 		if percent%100 == 0 {
-			record(&h.shift, annotate(s, fields{canaryWeight: weight}))
+			record(&h.shiftSteps, annotateStep(s, jsonObject{canaryWeightAnnotation: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)
 	if err != nil {
 		return nil, err
 	}
-	after := &object{}
+	after := &kubeObject{}
 	return after, json.Unmarshal(raw, after)
 }
 
 // steps returns the steps of both phases, each followed by a pause.
 func (h *handover) steps() (steps []Step) {
-	for _, phase := range [][]Step{h.prepare, h.shift} {
+	for _, phase := range [][]Step{h.prepareSteps, h.shiftSteps} {
 		if len(phase) > 0 {
-			steps = slices.Concat(steps, phase, []Step{pause(propagationDelay)})
+			steps = slices.Concat(steps, phase, []Step{pauseStep(propagationDelay)})
 		}
 	}
 	return steps
@@ -89,9 +89,9 @@ func (h *handover) steps() (steps []Step) {
 
 // returnsTraffic reports whether setting a waypoint's percentage of a Service
 // sends connections back to the Service's other waypoint.
-func returnsTraffic(s *object, to place, percent int) bool {
-	own, _ := led(s, useWaypoint, useNamespace)
-	canary, _ := led(s, useCanary, canaryNamespace)
-	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeight]) // Istio ignores an invalid weight, too.
+func returnsTraffic(s *kubeObject, to waypointRef, percent int) bool {
+	own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
+	current, _ := strconv.Atoi(s.Metadata.Annotations[canaryWeightAnnotation]) // Istio ignores an invalid weight, too.
 	return own == to && percent < 100 || canary == to && percent < current
 }

@@ -7,22 +7,22 @@ import (
 
 // The labels and annotations by which Istio is told.
 const (
-	useWaypoint     = "istio.io/use-waypoint"
-	useNamespace    = "istio.io/use-waypoint-namespace"
-	useCanary       = "istio.io/use-waypoint-canary"
-	canaryNamespace = "istio.io/use-waypoint-canary-namespace"
-	canaryWeight    = "istio.io/use-waypoint-canary-weight"
-	waypointFor     = "istio.io/waypoint-for"
-	revisionLabel   = "istio.io/rev"
-	proxyImage      = "sidecar.istio.io/proxyImage"
-	gatewayName     = "gateway.networking.k8s.io/gateway-name" // of a waypoint's pods
-	waypointClass   = "istio-waypoint"
+	useWaypointLabel       = "istio.io/use-waypoint"
+	waypointNamespaceLabel = "istio.io/use-waypoint-namespace"
+	canaryLabel            = "istio.io/use-waypoint-canary"
+	canaryNamespaceLabel   = "istio.io/use-waypoint-canary-namespace"
+	canaryWeightAnnotation = "istio.io/use-waypoint-canary-weight"
+	waypointForLabel       = "istio.io/waypoint-for"
+	revisionLabel          = "istio.io/rev"
+	proxyImageAnnotation   = "sidecar.istio.io/proxyImage"
+	gatewayNameLabel       = "gateway.networking.k8s.io/gateway-name" // of a waypoint's pods
+	waypointClass          = "istio-waypoint"
 	// before keeps the waypoint that a Service or pod named itself, for the way back.
-	before = "gowaypoint.io/waypoint-before"
+	previousWaypointAnnotation = "gowaypoint.io/waypoint-before"
 )
 
 // object has what is read of Kubernetes objects.
-type object struct {
+type kubeObject struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Metadata   struct {
@@ -30,56 +30,56 @@ type object struct {
 		Namespace         string            `json:"namespace"`
 		Labels            map[string]string `json:"labels"`
 		Annotations       map[string]string `json:"annotations"`
-		Owners            []owner           `json:"ownerReferences"`
+		Owners            []ownerReference  `json:"ownerReferences"`
 		DeletionTimestamp string            `json:"deletionTimestamp"`
 	} `json:"metadata"`
 	Spec struct {
-		Selector           any         `json:"selector"`           // of a Service
-		ServiceAccountName string      `json:"serviceAccountName"` // of a Pod
-		TargetRefs         []targetRef `json:"targetRefs"`         // of a policy or an extension
-		TargetRef          *targetRef  `json:"targetRef"`
-		PodSelector        podSelector `json:"podSelector"`      // of a NetworkPolicy
-		GatewayClassName   string      `json:"gatewayClassName"` // of a Gateway
-		Listeners          []listener  `json:"listeners"`        // of a Gateway
-		Addresses          any         `json:"addresses"`        // of a Gateway; a ServiceEntry has strings
-		Infrastructure     any         `json:"infrastructure"`   // of a Gateway
-		Type               any         `json:"type"`             // of a Service
+		Selector           any               `json:"selector"`           // of a Service
+		ServiceAccountName string            `json:"serviceAccountName"` // of a Pod
+		TargetRefs         []targetRef       `json:"targetRefs"`         // of a policy or an extension
+		TargetRef          *targetRef        `json:"targetRef"`
+		PodSelector        podSelector       `json:"podSelector"`      // of a NetworkPolicy
+		GatewayClassName   string            `json:"gatewayClassName"` // of a Gateway
+		Listeners          []gatewayListener `json:"listeners"`        // of a Gateway
+		Addresses          any               `json:"addresses"`        // of a Gateway; a ServiceEntry has strings
+		Infrastructure     any               `json:"infrastructure"`   // of a Gateway
+		Type               any               `json:"type"`             // of a Service
 	} `json:"spec"`
 	Status struct {
-		Conditions []condition `json:"conditions"`
-		Phase      any         `json:"phase"` // of a Pod; owners may use other types
+		Conditions []statusCondition `json:"conditions"`
+		Phase      any               `json:"phase"` // of a Pod; owners may use other types
 	} `json:"status"`
 
 	raw json.RawMessage // all of it
 }
 
 // UnmarshalJSON keeps the whole object, too: who enforces policies depends on more than is read here.
-func (o *object) UnmarshalJSON(b []byte) error {
-	type plain object
+func (o *kubeObject) UnmarshalJSON(b []byte) error {
+	type plain kubeObject
 	o.raw = slices.Clone(b)
 	return json.Unmarshal(b, (*plain)(o))
 }
 
-type listener struct {
+type gatewayListener struct {
 	Protocol string `json:"protocol"`
 }
 
-func (l listener) isHBONE() bool { return l.Protocol == "HBONE" }
+func (l gatewayListener) isHBONE() bool { return l.Protocol == "HBONE" }
 
 // selfManaged reports whether a Gateway's Deployment comes from somewhere other
 // than istiod, such as the Helm chart. Such a Gateway has a Hostname address.
-func (o *object) selfManaged() bool {
+func (o *kubeObject) isSelfManaged() bool {
 	addresses, _ := o.Spec.Addresses.([]any)
-	return slices.ContainsFunc(addresses, func(a any) bool { return look(a, "type") == "Hostname" })
+	return slices.ContainsFunc(addresses, func(a any) bool { return lookupPath(a, "type") == "Hostname" })
 }
 
 // isGatewayService reports whether o is the Service of a waypoint.
-func (o *object) isGatewayService() bool {
+func (o *kubeObject) isGatewayService() bool {
 	return o.Metadata.Labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" ||
 		o.Metadata.Labels["gateway.networking.k8s.io/gateway-class-name"] == waypointClass
 }
 
-type owner struct {
+type ownerReference struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Name       string `json:"name"`
@@ -95,28 +95,28 @@ type targetRef struct {
 
 type podSelector struct {
 	MatchLabels      map[string]string `json:"matchLabels"`
-	MatchExpressions []expression      `json:"matchExpressions"`
+	MatchExpressions []matchExpression `json:"matchExpressions"`
 }
 
-type expression struct {
+type matchExpression struct {
 	Key      string   `json:"key"`
 	Operator string   `json:"operator"`
 	Values   []string `json:"values"`
 }
 
-type condition struct {
+type statusCondition struct {
 	Type    string `json:"type"`
 	Status  string `json:"status"`
 	Reason  string `json:"reason"`
 	Message string `json:"message"`
 }
 
-type list struct {
-	Items []object `json:"items"`
+type objectList struct {
+	Items []kubeObject `json:"items"`
 }
 
 // selects tells whether a Service leads to a pod.
-func (o *object) selects(pod *object) bool {
+func (o *kubeObject) selectsPod(pod *kubeObject) bool {
 	selector, _ := o.Spec.Selector.(map[string]any)
 	for name, value := range selector {
 		if pod.Metadata.Labels[name] != value {
@@ -127,7 +127,7 @@ func (o *object) selects(pod *object) bool {
 }
 
 // account is the service account that a pod runs as.
-func (o *object) account() string {
+func (o *kubeObject) serviceAccount() string {
 	if o.Spec.ServiceAccountName == "" {
 		return "default"
 	}
@@ -135,7 +135,7 @@ func (o *object) account() string {
 }
 
 // condition finds one by its type; nil if there is none.
-func (o *object) condition(kind string) *condition {
+func (o *kubeObject) findCondition(kind string) *statusCondition {
 	for i := range o.Status.Conditions {
 		if o.Status.Conditions[i].Type == kind {
 			return &o.Status.Conditions[i]

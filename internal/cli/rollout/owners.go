@@ -8,7 +8,7 @@ import (
 )
 
 // templates are where owners keep the labels of their pods. Operators have resources of their own; many keep a template as a Deployment does.
-var templates = [][]string{
+var podTemplatePaths = [][]string{
 	{"spec", "template", "metadata"},                        // Deployment, StatefulSet, DaemonSet, and Argo's Rollout
 	{"spec", "jobTemplate", "spec", "template", "metadata"}, // CronJob
 	{"spec", "podTemplate", "metadata"},
@@ -16,49 +16,49 @@ var templates = [][]string{
 }
 
 // labelPods has pods made with the label that leads to a waypoint; "" takes it away, and gives back the one that they named before.
-func (f *Found) labelPods(pods []*object, waypoint string) (steps []Step, notes []string, err error) {
+func (f *NamespaceState) labelPods(pods []*kubeObject, waypoint string) (steps []Step, notes []string, err error) {
 	done := map[string]bool{}
 	for _, p := range pods {
-		labels := fields{useWaypoint: waypoint}
-		meta := fields{"labels": labels}
-		own, named := p.Metadata.Labels[useWaypoint]
-		_, kept := p.Metadata.Annotations[before]
+		labels := jsonObject{useWaypointLabel: waypoint}
+		meta := jsonObject{"labels": labels}
+		own, named := p.Metadata.Labels[useWaypointLabel]
+		_, kept := p.Metadata.Annotations[previousWaypointAnnotation]
 		switch {
 		case waypoint == "":
-			if labels[useWaypoint] = back(p); kept {
-				meta["annotations"] = fields{before: nil}
+			if labels[useWaypointLabel] = previousWaypointLabel(p); kept {
+				meta["annotations"] = jsonObject{previousWaypointAnnotation: nil}
 			}
 		case named && own != waypoint && !kept:
-			meta["annotations"] = fields{before: own}
+			meta["annotations"] = jsonObject{previousWaypointAnnotation: own}
 		}
-		maker, path, err := f.maker(p)
+		templateOwner, path, err := f.findPodTemplate(p)
 		if err != nil {
 			return nil, nil, err
 		}
-		if key := maker.Kind + maker.Metadata.Name; done[key] {
+		if key := templateOwner.Kind + templateOwner.Metadata.Name; done[key] {
 			continue
-		} else if done[key] = true; maker.Kind == "Job" {
-			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable", maker.Metadata.Name))
+		} else if done[key] = true; templateOwner.Kind == "Job" {
+			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable", templateOwner.Metadata.Name))
 			continue
 		}
-		steps = append(steps, patched(maker, nest(path, meta)))
+		steps = append(steps, patchStep(templateOwner, nestUnder(path, meta)))
 	}
 	return steps, notes, nil
 }
 
-func nest(path []string, value fields) fields {
+func nestUnder(path []string, value jsonObject) jsonObject {
 	for _, field := range slices.Backward(path) {
-		value = fields{field: value}
+		value = jsonObject{field: value}
 	}
 	return value
 }
 
 // maker finds who keeps the labels of a pod, and where: the pod itself if nobody has made it, else the outermost of its owners. One further in is changed back by
 // the next.
-func (f *Found) maker(pod *object) (maker *object, path []string, err error) {
+func (f *NamespaceState) findPodTemplate(pod *kubeObject) (templateOwner *kubeObject, path []string, err error) {
 	at := pod
 	for {
-		i := slices.IndexFunc(at.Metadata.Owners, func(o owner) bool { return o.Controller || len(at.Metadata.Owners) == 1 })
+		i := slices.IndexFunc(at.Metadata.Owners, func(o ownerReference) bool { return o.Controller || len(at.Metadata.Owners) == 1 })
 		if i < 0 {
 			break
 		}
@@ -66,37 +66,37 @@ func (f *Found) maker(pod *object) (maker *object, path []string, err error) {
 		if o.Kind == "Node" {
 			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node", pod.Metadata.Name) //nolint:staticcheck // a kind's name
 		}
-		if at, err = f.get(resource(o), o.Name); err != nil {
+		if at, err = f.getObject(ownerResourceName(o), o.Name); err != nil {
 			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
 		}
 	}
 	if at == pod {
 		return pod, []string{"metadata"}, nil
 	}
-	var all fields
+	var all jsonObject
 	if err := json.Unmarshal(at.raw, &all); err != nil {
 		return nil, nil, err
 	}
-	if ref, ok := look(all, "spec", "workloadRef").(fields); ok { // a Rollout that takes the template of a Deployment
+	if ref, ok := lookupPath(all, "spec", "workloadRef").(jsonObject); ok { // a Rollout that takes the template of a Deployment
 		name, _ := ref["name"].(string)
 		kind, _ := ref["kind"].(string)
-		if at, err = f.get(strings.ToLower(kind), name); err != nil {
+		if at, err = f.getObject(strings.ToLower(kind), name); err != nil {
 			return nil, nil, err
 		}
-		return at, templates[0], nil
+		return at, podTemplatePaths[0], nil
 	}
-	for _, path := range templates {
-		if parent, ok := look(all, path[:len(path)-1]...).(fields); ok && (len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
+	for _, path := range podTemplatePaths {
+		if parent, ok := lookupPath(all, path[:len(path)-1]...).(jsonObject); ok && (len(path) > 2 || parent[path[1]] != nil || strings.HasPrefix(at.APIVersion, "monitoring.coreos.com/")) {
 			return at, path, nil
 		}
 	}
 	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and "+
 		"run the command again with --for=service",
-		at.Kind, at.Metadata.Name, useWaypoint)
+		at.Kind, at.Metadata.Name, useWaypointLabel)
 }
 
 // resource is what kubectl takes for the kind of an owner: Rollout.v1alpha1.argoproj.io.
-func resource(o owner) string {
+func ownerResourceName(o ownerReference) string {
 	if group, version, ok := strings.Cut(o.APIVersion, "/"); ok {
 		return o.Kind + "." + version + "." + group
 	}
@@ -104,9 +104,9 @@ func resource(o owner) string {
 }
 
 // look follows a path of fields.
-func look(v any, path ...string) any {
+func lookupPath(v any, path ...string) any {
 	for _, field := range path {
-		m, _ := v.(fields)
+		m, _ := v.(jsonObject)
 		v = m[field]
 	}
 	return v

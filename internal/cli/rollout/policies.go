@@ -19,20 +19,20 @@ var extensionKinds = []string{
 var entryKinds = []string{"serviceentries.networking.istio.io", "workloadentries.networking.istio.io"}
 
 // networkPolicies choose pods by labels, and so those of one waypoint.
-const networkPolicies = "networkpolicies.networking.k8s.io"
+const networkPolicyKind = "networkpolicies.networking.k8s.io"
 
 // readExtensions reads the other resources that may apply to a single waypoint.
 // If one call for all kinds fails, it reads each kind separately, because some
 // may not be installed or readable. An error matters only if a Service leaves a
 // waypoint, so it is saved for attach.
-func (f *Found) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
-	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicies})
-	var all list
+func (f *NamespaceState) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
+	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicyKind})
+	var all objectList
 	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
-		f.add(all.Items)
+		f.addObjects(all.Items)
 		return
 	}
-	found, errs := make([]list, len(kinds)), make([]error, len(kinds))
+	found, errs := make([]objectList, len(kinds)), make([]error, len(kinds))
 	var calls sync.WaitGroup
 	for i, kind := range kinds {
 		calls.Go(func() { errs[i] = k.Get(ctx, &found[i], kind, "-n", namespace) })
@@ -41,53 +41,53 @@ func (f *Found) readExtensions(ctx context.Context, k kubectl.Command, namespace
 	for i, err := range errs {
 		switch {
 		case err == nil:
-			f.add(found[i].Items)
-		case !missing(err):
-			f.unread = append(f.unread, err.Error())
+			f.addObjects(found[i].Items)
+		case !isUnknownKind(err):
+			f.extensionErrors = append(f.extensionErrors, err.Error())
 		}
 	}
 }
 
 // attach has whatever names the waypoints that objects go through name another one, too: a policy or a filter that names a Gateway holds for that Gateway
 // alone, and what it refuses would get through the other. These steps come before those that move traffic. Where that cannot be done, nothing moves.
-func (f *Found) attach(to place, objects []*object) (steps []Step, notes []string, err error) {
-	var left []string // waypoints
+func (f *NamespaceState) retargetPolicies(to waypointRef, objects []*kubeObject) (steps []Step, notes []string, err error) {
+	var oldWaypoints []string // waypoints
 	for _, moved := range objects {
 		old := f.waypointOf(moved)
 		switch {
-		case old == place{} || old == to:
+		case old == waypointRef{} || old == to:
 		case old.namespace != to.namespace:
 			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
-				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace, useNamespace)
-		case !slices.Contains(left, old.name):
-			left = append(left, old.name)
+				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace, waypointNamespaceLabel)
+		case !slices.Contains(oldWaypoints, old.name):
+			oldWaypoints = append(oldWaypoints, old.name)
 		}
 	}
-	if len(left) == 0 {
+	if len(oldWaypoints) == 0 {
 		return nil, nil, nil
 	}
-	if f.unread != nil {
+	if f.extensionErrors != nil {
 		return nil, nil, fmt.Errorf("cannot read all resources that may target waypoint %s, so waypoint %s might "+
 			"allow requests that are denied today; rerun the command with permission to read them:\n%s",
-			strings.Join(left, ", "), to.name, strings.Join(f.unread, "\n"))
+			strings.Join(oldWaypoints, ", "), to.name, strings.Join(f.extensionErrors, "\n"))
 	}
-	if err := f.guarded(left, to.name); err != nil {
+	if err := f.checkNetworkPolicies(oldWaypoints, to.name); err != nil {
 		return nil, nil, err
 	}
 	for _, p := range slices.Concat(f.policies, f.extensions) {
-		if p.in() != to.namespace || p.names(to.name) || !slices.ContainsFunc(left, p.names) {
+		if p.namespace() != to.namespace || p.targetsGateway(to.name) || !slices.ContainsFunc(oldWaypoints, p.targetsGateway) {
 			continue
 		}
-		refs := append(p.targets(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: to.name})
-		if len(refs) > mostTargets {
+		refs := append(p.targetRefs(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: to.name})
+		if len(refs) > maxTargetRefs {
 			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d "+
-				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, to.name, mostTargets)
+				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, to.name, maxTargetRefs)
 		}
-		spec := fields{"targetRefs": refs}
+		spec := jsonObject{"targetRefs": refs}
 		if p.Spec.TargetRef != nil {
 			spec["targetRef"] = nil // only one of the two may be there
 		}
-		steps = append(steps, patched(&p, fields{"spec": spec}))
+		steps = append(steps, patchStep(&p, jsonObject{"spec": spec}))
 		notes = append(notes, fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its "+
 			"manifest, or the next kubectl apply will remove it", p.Kind, p.Metadata.Name, to.name))
 	}
@@ -95,38 +95,38 @@ func (f *Found) attach(to place, objects []*object) (steps []Step, notes []strin
 }
 
 // mostTargets is what the definitions of all these kinds allow.
-const mostTargets = 16
+const maxTargetRefs = 16
 
 // guarded refuses to leave a waypoint whose pods have a NetworkPolicy of their own, as long as those of the new one have none. Whom it has to let in, only
 // its author can say.
-func (f *Found) guarded(left []string, waypoint string) error {
-	chooses := func(gateway string) int {
-		return slices.IndexFunc(f.networkPolicies, func(p object) bool { return p.Spec.PodSelector.names(gateway) })
+func (f *NamespaceState) checkNetworkPolicies(oldWaypoints []string, waypoint string) error {
+	policyIndex := func(gateway string) int {
+		return slices.IndexFunc(f.networkPolicies, func(p kubeObject) bool { return p.Spec.PodSelector.selectsGateway(gateway) })
 	}
-	for _, old := range left {
-		if i := chooses(old); i >= 0 && chooses(waypoint) < 0 {
+	for _, old := range oldWaypoints {
+		if i := policyIndex(old); i >= 0 && policyIndex(waypoint) < 0 {
 			return fmt.Errorf("NetworkPolicy %s restricts access to waypoint %s, but no NetworkPolicy covers "+
 				"waypoint %s: first create one with the podSelector %s: %[3]s",
-				f.networkPolicies[i].Metadata.Name, old, waypoint, gatewayName)
+				f.networkPolicies[i].Metadata.Name, old, waypoint, gatewayNameLabel)
 		}
 	}
 	return nil
 }
 
 // names tells whether a selector chooses the pods of one waypoint by its name.
-func (s *podSelector) names(gateway string) bool {
-	return s.MatchLabels[gatewayName] == gateway || slices.ContainsFunc(s.MatchExpressions, func(e expression) bool {
-		return e.Key == gatewayName && e.Operator == "In" && slices.Contains(e.Values, gateway)
+func (s *podSelector) selectsGateway(gateway string) bool {
+	return s.MatchLabels[gatewayNameLabel] == gateway || slices.ContainsFunc(s.MatchExpressions, func(e matchExpression) bool {
+		return e.Key == gatewayNameLabel && e.Operator == "In" && slices.Contains(e.Values, gateway)
 	})
 }
 
 // names tells whether a policy or an extension names a Gateway.
-func (o *object) names(gateway string) bool {
-	return slices.ContainsFunc(o.targets(), func(r targetRef) bool { return r.Kind == "Gateway" && r.Name == gateway })
+func (o *kubeObject) targetsGateway(gateway string) bool {
+	return slices.ContainsFunc(o.targetRefs(), func(r targetRef) bool { return r.Kind == "Gateway" && r.Name == gateway })
 }
 
 // targets are what a policy or an extension names; targetRef is the older way to name one.
-func (o *object) targets() []targetRef {
+func (o *kubeObject) targetRefs() []targetRef {
 	if o.Spec.TargetRef != nil {
 		return append(slices.Clone(o.Spec.TargetRefs), *o.Spec.TargetRef)
 	}

@@ -5,87 +5,87 @@ import (
 	"testing"
 )
 
-const gatewayRef = `{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"waypoint"}`
+const gatewayRefJSON = `{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"waypoint"}`
 
 // naming are objects that hold for the waypoint of the namespace by its name.
-var naming = []string{
-	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"gateway","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRef + `],"rules":[{}]}}`,
-	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRef + `}}`,
+var gatewayTargetingObjects = []string{
+	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"gateway","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `],"rules":[{}]}}`,
+	`{"kind":"RequestAuthentication","apiVersion":"security.istio.io/v1","metadata":{"name":"login","namespace":"shop"},"spec":{"targetRef":` + gatewayRefJSON + `}}`,
 	`{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"other","namespace":"shop"},"spec":{"targetRefs":[{"kind":"Gateway","name":"other"}]}}`,
-	`{"kind":"EnvoyFilter","apiVersion":"networking.istio.io/v1alpha3","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRef + `]}}`,
-	`{"kind":"WasmPlugin","apiVersion":"extensions.istio.io/v1alpha1","metadata":{"name":"both","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRef + `,{"kind":"Gateway","name":"cart-waypoint"}]}}`,
+	`{"kind":"EnvoyFilter","apiVersion":"networking.istio.io/v1alpha3","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `]}}`,
+	`{"kind":"WasmPlugin","apiVersion":"extensions.istio.io/v1alpha1","metadata":{"name":"both","namespace":"shop"},"spec":{"targetRefs":[` + gatewayRefJSON + `,{"kind":"Gateway","name":"cart-waypoint"}]}}`,
 }
 
 // What a policy or a filter refuses at the waypoint that a Service leaves is refused at the new one, too, before anything moves.
-func TestPoliciesGoOnHolding(t *testing.T) {
-	const both = `"targetRefs":[` + gatewayRef + `,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}'` + "\n"
+func TestApplyRetargetsPoliciesFirst(t *testing.T) {
+	const both = `"targetRefs":[` + gatewayRefJSON + `,{"group":"gateway.networking.k8s.io","kind":"Gateway","name":"cart-waypoint"}]}}'` + "\n"
 	const attached = `patch authorizationpolicy.security.istio.io gateway -n shop --type merge -p '{"spec":{` + both +
 		`patch requestauthentication.security.istio.io login -n shop --type merge -p '{"spec":{"targetRef":null,` + both +
 		`patch envoyfilter.networking.istio.io lua -n shop --type merge -p '{"spec":{` + both
-	f := shop(t, "waypoint", naming...)
+	f := shopState(t, "waypoint", gatewayTargetingObjects...)
 	o := Options{Account: "cart", For: "service", Percent: 100}
 	steps, notes, err := Apply(f, o)
-	if got := changes(steps); err != nil || !strings.HasPrefix(got, attached+"apply") || !strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
+	if got := mutatingCommands(steps); err != nil || !strings.HasPrefix(got, attached+"apply") || !strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
-	if lost, err := f.Lost(steps); err != nil || len(lost) > 0 {
+	if lost, err := f.UnenforcedAfter(steps); err != nil || len(lost) > 0 {
 		t.Errorf("%v %v", lost, err)
 	}
 	// A share of 0 moves nothing, and so nothing has to hold anywhere else.
 	o.Percent = 0
-	if steps, _, err = Apply(f, o); err != nil || changes(steps) != "apply -f -" {
-		t.Errorf("%v\n%s", err, changes(steps))
+	if steps, _, err = Apply(f, o); err != nil || mutatingCommands(steps) != "apply -f -" {
+		t.Errorf("%v\n%s", err, mutatingCommands(steps))
 	}
 }
 
 // A Service does not leave its waypoint as long as something that holds there cannot be made to hold at the new one.
-func TestServicesStay(t *testing.T) {
-	for want, change := range map[string]func(*Found){
-		"waypoint in namespace infra": func(f *Found) { f.Namespace.Metadata.Labels[useNamespace] = "infra" },
-		"cannot read all resources":   func(f *Found) { f.unread = []string{"forbidden"} },
-		"Istio's maximum of 16 targetRefs": func(f *Found) {
-			f.extensions = found(t, `{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+gatewayRef+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
+func TestRolloutFailsIfProtectionWouldBeLost(t *testing.T) {
+	for want, change := range map[string]func(*NamespaceState){
+		"waypoint in namespace infra": func(f *NamespaceState) { f.Namespace.Metadata.Labels[waypointNamespaceLabel] = "infra" },
+		"cannot read all resources":   func(f *NamespaceState) { f.extensionErrors = []string{"forbidden"} },
+		"Istio's maximum of 16 targetRefs": func(f *NamespaceState) {
+			f.extensions = parseState(t, `{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+gatewayRefJSON+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
 		},
-		"NetworkPolicy web restricts access": func(f *Found) {
-			f.networkPolicies = found(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
+		"NetworkPolicy web restricts access": func(f *NamespaceState) {
+			f.networkPolicies = parseState(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},
 	} {
-		f := shop(t, "waypoint", `{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
+		f := shopState(t, "waypoint", `{"kind":"Gateway","metadata":{"name":"cart-waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
 		change(f)
 		for _, percent := range []int{10, 100} {
 			o := Options{Account: "cart", For: "service", Percent: percent}
 			if steps, _, err := Apply(f, o); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("apply: want %q: %v\n%s", want, err, changes(steps))
+				t.Errorf("apply: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
 			if steps, _, err := Canary(f, o); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("canary: want %q: %v\n%s", want, err, changes(steps))
+				t.Errorf("canary: want %q: %v\n%s", want, err, mutatingCommands(steps))
 			}
 		}
 	}
-	f := shop(t, "")
-	f.unread = []string{"forbidden"}
+	f := shopState(t, "")
+	f.extensionErrors = []string{"forbidden"}
 	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
 		t.Errorf("who leaves no waypoint loses nothing: %v", err)
 	}
-	f = shop(t, "waypoint", `{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
+	f = shopState(t, "waypoint", `{"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchExpressions":[{"key":"gateway.networking.k8s.io/gateway-name","operator":"In","values":["waypoint","cart-waypoint"]}]}}}`)
 	if _, _, err := Apply(f, Options{Account: "cart", For: "service", Percent: 100}); err != nil {
 		t.Error(err)
 	}
 }
 
-func TestPodsGetTheirWaypointBack(t *testing.T) {
-	f := shop(t, "")
-	f.Pods[0].Metadata.Labels[useWaypoint] = "old"
+func TestDeleteRestoresPodWaypoint(t *testing.T) {
+	f := shopState(t, "")
+	f.Pods[0].Metadata.Labels[useWaypointLabel] = "old"
 	steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
-	if got := changes(steps); err != nil || !strings.Contains(got, `{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
+	if got := mutatingCommands(steps); err != nil || !strings.Contains(got, `{"annotations":{"gowaypoint.io/waypoint-before":"old"},"labels":{"istio.io/use-waypoint":"cart-waypoint"}}`) {
 		t.Errorf("%v\n%s", err, got)
 	}
-	f = done(t, f, steps)
-	f.Pods[0].Metadata.Labels[useWaypoint] = "cart-waypoint"
-	f.Pods[0].Metadata.Annotations = map[string]string{before: "old"}
-	steps, _, err = f.remove("cart-waypoint")
-	if got := changes(steps); err != nil || !strings.Contains(got, `patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
+	f = stateAfter(t, f, steps)
+	f.Pods[0].Metadata.Labels[useWaypointLabel] = "cart-waypoint"
+	f.Pods[0].Metadata.Annotations = map[string]string{previousWaypointAnnotation: "old"}
+	steps, _, err = f.planDelete("cart-waypoint")
+	if got := mutatingCommands(steps); err != nil || !strings.Contains(got, `patch deployment cart -n shop --type merge -p '{"spec":{"template":{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null},"labels":{"istio.io/use-waypoint":"old"}}}}}'`) {
 		t.Errorf("%v\n%s", err, got)
 	}
 }

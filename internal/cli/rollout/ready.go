@@ -20,7 +20,7 @@ const DefaultTimeout = 2 * time.Minute
 // failureGrace is how long a pod may fail before the wait is abandoned. The
 // kubelet retries a pull or a start after 10 seconds, so one transient failure
 // does not stop a rollout.
-const failureGrace = 15 * time.Second
+const failureGracePeriod = 15 * time.Second
 
 // deployment holds the fields of a Deployment that describe its rollout.
 type deployment struct {
@@ -33,17 +33,17 @@ type deployment struct {
 		Template replicas.Pod `json:"template"`
 	} `json:"spec"`
 	Status struct {
-		ObservedGeneration int         `json:"observedGeneration"`
-		Replicas           int         `json:"replicas"`
-		Updated            int         `json:"updatedReplicas"`
-		Available          int         `json:"availableReplicas"`
-		Conditions         []condition `json:"conditions"`
+		ObservedGeneration int               `json:"observedGeneration"`
+		Replicas           int               `json:"replicas"`
+		Updated            int               `json:"updatedReplicas"`
+		Available          int               `json:"availableReplicas"`
+		Conditions         []statusCondition `json:"conditions"`
 	} `json:"status"`
 }
 
 // rolledOut reports whether all pods are up to date and available, as kubectl
 // rollout status does.
-func (d *deployment) rolledOut() bool {
+func (d *deployment) isRolledOut() bool {
 	s := &d.Status
 	return s.ObservedGeneration >= d.Metadata.Generation && s.Updated >= d.Spec.Replicas &&
 		s.Replicas == s.Updated && s.Available >= s.Updated
@@ -51,9 +51,9 @@ func (d *deployment) rolledOut() bool {
 
 // uses reports whether the pod template has the image. An empty image stands
 // for Istio's default, which applies when the template has no image annotation.
-func (d *deployment) uses(image string) bool {
+func (d *deployment) usesImage(image string) bool {
 	if image == "" {
-		return d.Spec.Template.Metadata.Annotations[proxyImage] == ""
+		return d.Spec.Template.Metadata.Annotations[proxyImageAnnotation] == ""
 	}
 	return d.Spec.Template.Image() == image
 }
@@ -69,21 +69,21 @@ func (d *deployment) creationError() string {
 }
 
 // workload is the Deployment and the pods of a waypoint.
-type workload struct {
+type waypointWorkload struct {
 	deployment *deployment // nil if there is none
 	pods       []replicas.Pod
 }
 
-func readWorkload(ctx context.Context, k kubectl.Command, p place) (*workload, error) {
-	var all list
-	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayName+"="+p.name); err != nil {
+func readWorkload(ctx context.Context, k kubectl.Command, p waypointRef) (*waypointWorkload, error) {
+	var all objectList
+	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayNameLabel+"="+p.name); err != nil {
 		return nil, err
 	}
 	return newWorkload(all.Items)
 }
 
-func newWorkload(objects []object) (*workload, error) {
-	w := &workload{}
+func newWorkload(objects []kubeObject) (*waypointWorkload, error) {
+	w := &waypointWorkload{}
 	for i := range objects {
 		var target any
 		if objects[i].Kind == "Deployment" {
@@ -101,7 +101,7 @@ func newWorkload(objects []object) (*workload, error) {
 	return w, nil
 }
 
-func (w *workload) readyPods() (n int) {
+func (w *waypointWorkload) readyPodCount() (n int) {
 	for i := range w.pods {
 		if w.pods[i].Ready() {
 			n++
@@ -113,41 +113,41 @@ func (w *workload) readyPods() (n int) {
 // readiness is the condition that a waypoint must meet before it gets traffic.
 // A Programmed Gateway is not enough: istiod sets that condition even if no pod
 // can start.
-type readiness struct {
-	waypoint place
+type readinessCondition struct {
+	waypoint waypointRef
 	// image is the image that all pods must run; nil accepts any.
 	image *string
 	// fallback marks a waypoint that traffic returns to. One ready pod is enough,
 	// so that an unfinished rollout there does not block a rollback.
-	fallback bool
-	timeout  time.Duration
+	isFallback bool
+	timeout    time.Duration
 }
 
 // awaitImage returns a step that waits until all pods of a waypoint are ready
 // and run the image.
-func (f *Found) awaitImage(p place, image *string) Step {
+func (f *NamespaceState) awaitImageStep(p waypointRef, image *string) Step {
 	timeout := cmp.Or(f.Timeout, DefaultTimeout)
 	return Step{
-		Args:  []string{"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String()},
-		ready: &readiness{waypoint: p, image: image, timeout: timeout},
+		Args:      []string{"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String()},
+		readiness: &readinessCondition{waypoint: p, image: image, timeout: timeout},
 	}
 }
 
 // awaitFallback returns a step that waits until a waypoint has a ready pod.
-func (f *Found) awaitFallback(p place) Step {
+func (f *NamespaceState) awaitFallbackStep(p waypointRef) Step {
 	timeout := cmp.Or(f.Timeout, DefaultTimeout)
 	return Step{
 		Args: []string{
 			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
 			"--timeout=" + timeout.String(),
 		},
-		ready: &readiness{waypoint: p, fallback: true, timeout: timeout},
+		readiness: &readinessCondition{waypoint: p, isFallback: true, timeout: timeout},
 	}
 }
 
 // prelude returns the kubectl calls that must precede kubectl rollout status in
 // a script. Without them, it could report on the previous image.
-func (r *readiness) prelude() (calls [][]string) {
+func (r *readinessCondition) scriptPrelude() (calls [][]string) {
 	wait := func(condition string) {
 		calls = append(calls, []string{
 			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
@@ -164,45 +164,45 @@ func (r *readiness) prelude() (calls [][]string) {
 }
 
 // progress is the state of a waypoint that is being waited for.
-type progress struct {
+type readinessState struct {
 	done, failing bool
-	text, hint    string
+	message, hint string
 }
 
 // check compares a waypoint's workload with the condition.
-func (r *readiness) check(w *workload) progress {
-	d, ready := w.deployment, w.readyPods()
+func (r *readinessCondition) check(w *waypointWorkload) readinessState {
+	d, ready := w.deployment, w.readyPodCount()
 	switch {
-	case ready > 0 && (r.fallback || d == nil && r.image == nil):
-		return progress{done: true, text: fmt.Sprintf("ready pods: %d", ready)}
+	case ready > 0 && (r.isFallback || d == nil && r.image == nil):
+		return readinessState{done: true, message: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
-		return progress{
-			text: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
+		return readinessState{
+			message: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
 		}
 	case d == nil:
-	case r.image != nil && !d.uses(*r.image):
-		return progress{
-			text: "its Deployment still has image " + d.Spec.Template.Image(),
-			hint: "Check istiod's log, and that nothing else sets the Deployment's image.",
+	case r.image != nil && !d.usesImage(*r.image):
+		return readinessState{
+			message: "its Deployment still has image " + d.Spec.Template.Image(),
+			hint:    "Check istiod's log, and that nothing else sets the Deployment's image.",
 		}
 	case d.Spec.Replicas == 0:
-		return progress{text: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
-	case d.rolledOut() && ready > 0:
-		return progress{done: true, text: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image())}
+		return readinessState{message: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
+	case d.isRolledOut() && ready > 0:
+		return readinessState{done: true, message: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image())}
 	case d.creationError() != "":
-		return progress{text: "its pods cannot be created: " + d.creationError(), failing: true}
+		return readinessState{message: "its pods cannot be created: " + d.creationError(), failing: true}
 	}
-	state := progress{text: "the rollout is in progress"}
+	state := readinessState{message: "the rollout is in progress"}
 	for i := range w.pods {
 		p := &w.pods[i]
 		// A pod of an earlier, failed attempt is about to be replaced.
-		outdated := d != nil && p.Metadata.Annotations[proxyImage] != d.Spec.Template.Metadata.Annotations[proxyImage]
+		outdated := d != nil && p.Metadata.Annotations[proxyImageAnnotation] != d.Spec.Template.Metadata.Annotations[proxyImageAnnotation]
 		if p.Ready() || p.Terminating() || outdated || state.failing {
 			continue
 		}
-		obstacle := p.Obstacle()
-		state = progress{
-			failing: obstacle.Failing, text: "pod " + p.Name() + ": " + obstacle.String(),
+		obstacle := p.NotReadyReason()
+		state = readinessState{
+			failing: obstacle.Failing, message: "pod " + p.Name() + ": " + obstacle.String(),
 			hint: p.Hint(r.waypoint.namespace),
 		}
 	}
@@ -211,11 +211,11 @@ func (r *readiness) check(w *workload) progress {
 
 // await polls the waypoint until it meets the condition, and reports each
 // change of its state to log.
-func (r *readiness) await(ctx context.Context, read func(context.Context) (*workload, error), log io.Writer) error {
+func (r *readinessCondition) await(ctx context.Context, read func(context.Context) (*waypointWorkload, error), log io.Writer) error {
 	start, healthyAt, last := time.Now(), time.Now(), ""
 	for {
 		w, err := read(ctx)
-		if r.fallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
+		if r.isFallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
 			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
 			return nil
 		} else if err != nil {
@@ -223,20 +223,20 @@ func (r *readiness) await(ctx context.Context, read func(context.Context) (*work
 		}
 		state := r.check(w)
 		if state.done {
-			fmt.Fprintf(log, "waypoint %s is ready (%s)\n", r.waypoint, state.text)
+			fmt.Fprintf(log, "waypoint %s is ready (%s)\n", r.waypoint, state.message)
 			return nil
 		}
-		if state.text != last {
-			fmt.Fprintf(log, "waiting for waypoint %s: %s\n", r.waypoint, state.text)
+		if state.message != last {
+			fmt.Fprintf(log, "waiting for waypoint %s: %s\n", r.waypoint, state.message)
 		}
-		if last = state.text; !state.failing {
+		if last = state.message; !state.failing {
 			healthyAt = time.Now()
 		}
 		// A cluster autoscaler may need minutes to provide a node.
-		stuck := time.Since(healthyAt) >= failureGrace && !slices.ContainsFunc(w.pods, unscheduled)
+		stuck := time.Since(healthyAt) >= failureGracePeriod && !slices.ContainsFunc(w.pods, isUnschedulable)
 		if stuck || time.Since(start) >= r.timeout {
 			return fmt.Errorf("waypoint %s is not ready after %v: %s\n%s", r.waypoint,
-				time.Since(start).Round(time.Second), state.text, cmp.Or(state.hint, "Check the Deployment's events."))
+				time.Since(start).Round(time.Second), state.message, cmp.Or(state.hint, "Check the Deployment's events."))
 		}
 		select {
 		case <-ctx.Done():
@@ -246,4 +246,4 @@ func (r *readiness) await(ctx context.Context, read func(context.Context) (*work
 	}
 }
 
-func unscheduled(p replicas.Pod) bool { return p.Obstacle().Reason == "Unschedulable" }
+func isUnschedulable(p replicas.Pod) bool { return p.NotReadyReason().Reason == "Unschedulable" }

@@ -22,7 +22,7 @@ const (
 
 // workloadOf returns a Deployment of one replica with the image, and its pods,
 // which are given as pairs of image and status.
-func workloadOf(t *testing.T, image string, pods ...string) *workload {
+func newTestWorkload(t *testing.T, image string, pods ...string) *waypointWorkload {
 	t.Helper()
 	const template = `"metadata":{"name":"p","annotations":{"sidecar.istio.io/proxyImage":%[1]q}},
 		"spec":{"containers":[{"image":%[1]q}]}`
@@ -40,7 +40,7 @@ func workloadOf(t *testing.T, image string, pods ...string) *workload {
 	items = fmt.Sprintf(`[{"kind":"Deployment","spec":{"replicas":1,"template":{`+template+`}},
 		"status":{"replicas":%[2]d,"updatedReplicas":%[3]d,"availableReplicas":%[4]d}}%[5]s]`,
 		image, len(pods)/2, updated, available, items)
-	var objects []object
+	var objects []kubeObject
 	if err := json.Unmarshal([]byte(items), &objects); err != nil {
 		t.Fatal(err)
 	}
@@ -54,32 +54,32 @@ func workloadOf(t *testing.T, image string, pods ...string) *workload {
 func TestAwaitReadiness(t *testing.T) {
 	for _, c := range []struct {
 		name     string
-		workload *workload
+		workload *waypointWorkload
 		fallback bool
 		after    time.Duration
 		want     string
 	}{
-		{"ready", workloadOf(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
-		{"no Deployment", &workload{}, false, DefaultTimeout, "no Deployment"},
-		{"not updated", workloadOf(t, "a/old", "a/old", readyStatus), false, DefaultTimeout, "still has image a/old"},
-		{"slow", workloadOf(t, "a/new", "a/new", creatingStatus), false, DefaultTimeout, "ContainerCreating"},
-		{"no node", workloadOf(t, "a/new", "a/new", noNodeStatus), false, DefaultTimeout, "Unschedulable"},
-		{"crash", workloadOf(t, "a/new", "a/new", crashingStatus), false, failureGrace, "code 137 (OOMKilled)"},
+		{"ready", newTestWorkload(t, "a/new", "a/new", readyStatus), false, 0, "<nil>"},
+		{"no Deployment", &waypointWorkload{}, false, DefaultTimeout, "no Deployment"},
+		{"not updated", newTestWorkload(t, "a/old", "a/old", readyStatus), false, DefaultTimeout, "still has image a/old"},
+		{"slow", newTestWorkload(t, "a/new", "a/new", creatingStatus), false, DefaultTimeout, "ContainerCreating"},
+		{"no node", newTestWorkload(t, "a/new", "a/new", noNodeStatus), false, DefaultTimeout, "Unschedulable"},
+		{"crash", newTestWorkload(t, "a/new", "a/new", crashingStatus), false, failureGracePeriod, "code 137 (OOMKilled)"},
 		{
-			"only the old pod is ready", workloadOf(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
-			false, failureGrace, "ImagePullBackOff: not found",
+			"only the old pod is ready", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus),
+			false, failureGracePeriod, "ImagePullBackOff: not found",
 		},
 		{
-			"an earlier attempt failed", workloadOf(t, "a/new", "a/typo", noImageStatus, "a/new", creatingStatus),
+			"an earlier attempt failed", newTestWorkload(t, "a/new", "a/typo", noImageStatus, "a/new", creatingStatus),
 			false, DefaultTimeout, "ContainerCreating",
 		},
-		{"fallback in a rollout", workloadOf(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), true, 0, "<nil>"},
-		{"fallback is down", workloadOf(t, "a/new", "a/new", noImageStatus), true, failureGrace, "ImagePullBackOff"},
+		{"fallback in a rollout", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), true, 0, "<nil>"},
+		{"fallback is down", newTestWorkload(t, "a/new", "a/new", noImageStatus), true, failureGracePeriod, "ImagePullBackOff"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r := readiness{image: new("a/new"), fallback: c.fallback, timeout: DefaultTimeout}
+			r := readinessCondition{image: new("a/new"), isFallback: c.fallback, timeout: DefaultTimeout}
 			start := time.Now()
-			err := r.await(t.Context(), func(context.Context) (*workload, error) { return c.workload, nil }, io.Discard)
+			err := r.await(t.Context(), func(context.Context) (*waypointWorkload, error) { return c.workload, nil }, io.Discard)
 			if took := time.Since(start); took != c.after || !strings.Contains(fmt.Sprint(err), c.want) {
 				t.Errorf("%s: returned %v after %v, want %q after %v", c.name, err, took, c.want, c.after)
 			}
@@ -88,8 +88,8 @@ func TestAwaitReadiness(t *testing.T) {
 }
 
 // Each command waits for the waypoint that gains traffic, before any label changes.
-func TestWaitsPrecedeLabels(t *testing.T) {
-	f := shop(t, "waypoint")
+func TestReadinessWaitsPrecedeLabelChanges(t *testing.T) {
+	f := shopState(t, "waypoint")
 	for _, c := range []struct {
 		command string
 		percent int
@@ -98,9 +98,9 @@ func TestWaitsPrecedeLabels(t *testing.T) {
 		{"apply", 10, "cart-waypoint"}, {"canary", 100, "cart-waypoint"}, {"canary", 50, "cart-waypoint waypoint"},
 		{"canary", 0, "waypoint"}, {"canary", 100, "cart-waypoint"}, {"delete", 0, "waypoint"},
 	} {
-		plan := map[string]func(*Found, Options) ([]Step, []string, error){
+		plan := map[string]func(*NamespaceState, Options) ([]Step, []string, error){
 			"apply": Apply, "canary": Canary,
-			"delete": func(f *Found, _ Options) ([]Step, []string, error) { return f.remove("cart-waypoint") },
+			"delete": func(f *NamespaceState, _ Options) ([]Step, []string, error) { return f.planDelete("cart-waypoint") },
 		}[c.command]
 		steps, _, err := plan(f, Options{Account: "cart", For: "service", Image: "a/b", Percent: c.percent})
 		var awaited []string
@@ -108,21 +108,21 @@ func TestWaitsPrecedeLabels(t *testing.T) {
 			if s.change != nil && s.change.kind == "Service" {
 				break
 			}
-			if s.ready != nil {
-				awaited = append(awaited, s.ready.waypoint.name)
+			if s.readiness != nil {
+				awaited = append(awaited, s.readiness.waypoint.name)
 			}
 		}
 		if got := strings.Join(awaited, " "); err != nil || got != c.want {
 			t.Errorf("%s %d%% waits for %q (error %v), want %q", c.command, c.percent, got, err, c.want)
 		}
-		f = done(t, f, steps)
+		f = stateAfter(t, f, steps)
 	}
 }
 
 // A waypoint is configured for a Service before it gets the first connection,
 // and stays configured until after the last one.
-func TestHandover(t *testing.T) {
-	f := shop(t, "waypoint")
+func TestHandoverKeepsWaypointsConfigured(t *testing.T) {
+	f := shopState(t, "waypoint")
 	for _, c := range []struct {
 		percent int
 		want    string // the Service's waypoints at each pause, and at the end
@@ -144,15 +144,15 @@ func TestHandover(t *testing.T) {
 			if s.delay == 0 {
 				continue
 			}
-			interrupted := done(t, f, steps[:i])
-			states = append(states, interrupted.ledCart())
+			interrupted := stateAfter(t, f, steps[:i])
+			states = append(states, interrupted.cartRouting())
 			again, _, err := Apply(interrupted, o)
-			if got := done(t, interrupted, again).ledCart(); err != nil || !strings.HasSuffix(c.want, "| "+got) {
+			if got := stateAfter(t, interrupted, again).cartRouting(); err != nil || !strings.HasSuffix(c.want, "| "+got) {
 				t.Errorf("%d%%: rerunning after step %d leads to %q (error %v)", c.percent, i, got, err)
 			}
 		}
-		f = done(t, f, steps)
-		if got := strings.Join(append(states, f.ledCart()), " | "); got != c.want {
+		f = stateAfter(t, f, steps)
+		if got := strings.Join(append(states, f.cartRouting()), " | "); got != c.want {
 			t.Errorf("%d%%: got %q, want %q", c.percent, got, c.want)
 		}
 	}

@@ -27,58 +27,58 @@ type Options struct {
 }
 
 // longestName is what a Service may have, and a label: istiod makes both of the Gateway's name.
-const longestName = 63
+const maxNameLength = 63
 
-var nameOfService = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
+var serviceNamePattern = regexp.MustCompile(`^[a-z]([-a-z0-9]*[a-z0-9])?$`)
 
 // WaypointName is the Gateway of a service account: its name with -waypoint. What no Service could be called is cut, with a few characters that tell it from
 // others.
 func WaypointName(account string) string {
 	name := account + "-waypoint"
-	if len(name) <= longestName && nameOfService.MatchString(name) {
+	if len(name) <= maxNameLength && serviceNamePattern.MatchString(name) {
 		return name
 	}
 	end := fmt.Sprintf("-%x-waypoint", sha256.Sum256([]byte(account)))
 	end = end[:9] + "-waypoint"
 	name = "sa-" + strings.ReplaceAll(account, ".", "-")
-	if nameOfService.MatchString(name[3:]) {
+	if serviceNamePattern.MatchString(name[3:]) {
 		name = name[3:]
 	}
-	return strings.TrimRight(name[:min(len(name), longestName-len(end))], "-") + end
+	return strings.TrimRight(name[:min(len(name), maxNameLength-len(end))], "-") + end
 }
 
 // complete fills in the name, and checks it.
-func (o *Options) complete(f *Found) (place, error) {
+func (o *Options) resolveWaypoint(f *NamespaceState) (waypointRef, error) {
 	if o.Waypoint == "" {
 		o.Waypoint = WaypointName(o.Account)
 	}
-	if len(o.Waypoint) > longestName || !nameOfService.MatchString(o.Waypoint) || o.Waypoint == "none" {
-		return place{}, fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
-			"letters, digits and dashes", o.Waypoint, longestName)
+	if len(o.Waypoint) > maxNameLength || !serviceNamePattern.MatchString(o.Waypoint) || o.Waypoint == "none" {
+		return waypointRef{}, fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
+			"letters, digits and dashes", o.Waypoint, maxNameLength)
 	}
-	if g := f.gateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
-		return place{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+	if g := f.findGateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
+		return waypointRef{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
 	}
-	return place{f.name(), o.Waypoint}, nil
+	return waypointRef{f.namespaceName(), o.Waypoint}, nil
 }
 
 // Apply makes a waypoint for the pods that run as a service account, and the Services that lead to them. notes say what else happens.
-func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
+func Apply(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
 	if o.For != "service" && o.For != "workload" && o.For != "all" {
 		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
 	}
 	if o.Image != "" && !strings.Contains(o.Image, "/") {
 		return nil, nil, fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
 	}
-	to, err := o.complete(f)
+	to, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	if g := f.gateway(to.name); g != nil && g.selfManaged() {
+	if g := f.findGateway(to.name); g != nil && g.isSelfManaged() {
 		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
 			"use \"waypoint canary --name %[1]s\" to send it traffic", to.name)
 	}
-	services, notes, err := f.servicesOf(o.Account)
+	services, notes, err := f.servicesForAccount(o.Account)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -89,27 +89,27 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
 			"traffic sent to their pod IPs", o.Account)
 	}
-	var moved []*object
+	var moved []*kubeObject
 	if o.Percent > 0 {
 		moved = slices.Clone(services)
 	}
-	var pods []*object
+	var pods []*kubeObject
 	for i := range f.Pods {
-		if p := &f.Pods[i]; o.For != "service" && p.account() == o.Account && p.Metadata.Labels[gatewayName] == "" {
+		if p := &f.Pods[i]; o.For != "service" && p.serviceAccount() == o.Account && p.Metadata.Labels[gatewayNameLabel] == "" {
 			pods = append(pods, p)
 		}
 	}
-	steps, more, err := f.attach(to, append(moved, pods...))
+	steps, more, err := f.retargetPolicies(to, append(moved, pods...))
 	if err != nil {
 		return nil, nil, err
 	}
 	notes = append(notes, more...)
-	made, err := f.make(&o, services)
+	gatewayStep, err := f.applyGatewayStep(&o, services)
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, made, f.awaitImage(to, &o.Image), programmed(to))
-	sent, err := f.send(services, to, o.Percent)
+	steps = append(steps, gatewayStep, f.awaitImageStep(to, &o.Image), awaitProgrammedStep(to))
+	sent, err := f.shiftTraffic(services, to, o.Percent)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -127,20 +127,20 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 // send returns the steps that send a percentage of the Services' connections to
 // a waypoint. All preconditions come first, so that a failed one changes no
 // label. The waits for istiod come last.
-func (f *Found) send(services []*object, to place, percent int) ([]Step, error) {
+func (f *NamespaceState) shiftTraffic(services []*kubeObject, to waypointRef, percent int) ([]Step, error) {
 	var checks, changes, waits []Step
 	var h handover
 	for _, s := range services {
-		handedOver, err := h.add(f, s, to, percent)
+		handedOver, err := h.addService(f, s, to, percent)
 		if err != nil {
 			return nil, err
 		}
-		first, then, err := f.traffic(handedOver, to, percent)
+		first, then, err := f.serviceTrafficSteps(handedOver, to, percent)
 		if err != nil {
 			return nil, err
 		}
-		if rest := f.restOf(s, to); rest != (place{}) && returnsTraffic(s, to, percent) {
-			first = slices.Insert(first, 0, f.awaitFallback(rest))
+		if rest := f.fallbackWaypoint(s, to); rest != (waypointRef{}) && returnsTraffic(s, to, percent) {
+			first = slices.Insert(first, 0, f.awaitFallbackStep(rest))
 		}
 		for _, step := range first {
 			if step.change != nil {
@@ -155,25 +155,25 @@ func (f *Found) send(services []*object, to place, percent int) ([]Step, error) 
 }
 
 // servicesOf are the Services that lead to pods of an account.
-func (f *Found) servicesOf(account string) (services []*object, notes []string, err error) {
-	if !slices.Contains(f.accounts(), account) {
-		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s", f.name(), account, strings.Join(f.accounts(), ", "))
+func (f *NamespaceState) servicesForAccount(account string) (services []*kubeObject, notes []string, err error) {
+	if !slices.Contains(f.serviceAccounts(), account) {
+		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s", f.namespaceName(), account, strings.Join(f.serviceAccounts(), ", "))
 	}
 	for i := range f.Services {
 		s := &f.Services[i]
 		var others []string
-		mine := false
+		selectsAccount := false
 		for j := range f.Pods {
 			p := &f.Pods[j]
 			switch {
-			case !s.selects(p):
-			case p.account() == account:
-				mine = true
-			case !slices.Contains(others, p.account()):
-				others = append(others, p.account())
+			case !s.selectsPod(p):
+			case p.serviceAccount() == account:
+				selectsAccount = true
+			case !slices.Contains(others, p.serviceAccount()):
+				others = append(others, p.serviceAccount())
 			}
 		}
-		if !mine {
+		if !selectsAccount {
 			continue
 		}
 		services = append(services, s)
@@ -186,32 +186,32 @@ func (f *Found) servicesOf(account string) (services []*object, notes []string, 
 }
 
 // make makes the Gateway, or changes the one that is there.
-func (f *Found) make(o *Options, services []*object) (Step, error) {
-	labels := fields{waypointFor: o.For}
-	if revision := f.revision(o, services); revision != "" {
+func (f *NamespaceState) applyGatewayStep(o *Options, services []*kubeObject) (Step, error) {
+	labels := jsonObject{waypointForLabel: o.For}
+	if revision := f.istiodRevision(o, services); revision != "" {
 		labels[revisionLabel] = revision
 	}
-	meta := fields{"name": o.Waypoint, "namespace": f.name(), "labels": labels}
+	meta := jsonObject{"name": o.Waypoint, "namespace": f.namespaceName(), "labels": labels}
 	if o.Image != "" {
-		meta["annotations"] = fields{proxyImage: o.Image}
+		meta["annotations"] = jsonObject{proxyImageAnnotation: o.Image}
 	}
-	manifest := fields{
+	manifest := jsonObject{
 		"apiVersion": "gateway.networking.k8s.io/v1", "kind": "Gateway", "metadata": meta,
-		"spec": fields{"gatewayClassName": waypointClass, "listeners": []fields{{"name": "mesh", "port": 15008, "protocol": "HBONE"}}},
+		"spec": jsonObject{"gatewayClassName": waypointClass, "listeners": []jsonObject{{"name": "mesh", "port": 15008, "protocol": "HBONE"}}},
 	}
 	b, err := yaml.Marshal(manifest)
-	return Step{Args: []string{"apply", "-f", "-"}, Stdin: string(b), change: &change{"Gateway", f.name(), o.Waypoint, manifest}}, err
+	return Step{Args: []string{"apply", "-f", "-"}, Stdin: string(b), change: &objectChange{"Gateway", f.namespaceName(), o.Waypoint, manifest}}, err
 }
 
 // revision is that of the istiod which looks after the Services' waypoint today: another one would not look at the new Gateway. A label of the namespace
 // holds for every Gateway in it.
-func (f *Found) revision(o *Options, services []*object) string {
+func (f *NamespaceState) istiodRevision(o *Options, services []*kubeObject) string {
 	if o.Revision != "" {
 		return o.Revision
 	}
 	for _, s := range services {
-		if p := f.waypointOf(s); p.namespace == f.name() {
-			if g := f.gateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
+		if p := f.waypointOf(s); p.namespace == f.namespaceName() {
+			if g := f.findGateway(p.name); g != nil && g.Metadata.Labels[revisionLabel] != "" {
 				return g.Metadata.Labels[revisionLabel]
 			}
 		}
@@ -221,16 +221,16 @@ func (f *Found) revision(o *Options, services []*object) string {
 
 // Canary changes the share of an account's Services that goes through its own waypoint, from wherever it is: 0 is none, and 100 makes it their only one. A share
 // takes Istio 1.32; older ones pass over it.
-func Canary(f *Found, o Options) (steps []Step, notes []string, err error) {
-	to, err := o.complete(f)
+func Canary(f *NamespaceState, o Options) (steps []Step, notes []string, err error) {
+	to, err := o.resolveWaypoint(f)
 	if err != nil {
 		return nil, nil, err
 	}
-	services, notes, err := f.servicesOf(o.Account)
+	services, notes, err := f.servicesForAccount(o.Account)
 	for i := range f.Services { // also those whose pods are gone for now
 		s := &f.Services[i]
-		own, _ := led(s, useWaypoint, useNamespace)
-		canary, _ := led(s, useCanary, canaryNamespace)
+		own, _ := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+		canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
 		if (own == to || canary == to) && !slices.Contains(services, s) {
 			services, err = append(services, s), nil
 		}
@@ -238,26 +238,26 @@ func Canary(f *Found, o Options) (steps []Step, notes []string, err error) {
 	switch {
 	case err != nil:
 		return nil, nil, err
-	case o.Percent > 0 && f.gateway(o.Waypoint) == nil:
+	case o.Percent > 0 && f.findGateway(o.Waypoint) == nil:
 		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
-			o.Waypoint, f.name(), others(f.waypoints()))
+			o.Waypoint, f.namespaceName(), existingWaypointsHint(f.waypointNames()))
 	}
 	if o.Percent > 0 {
 		var more []string
-		if steps, more, err = f.attach(to, services); err != nil {
+		if steps, more, err = f.retargetPolicies(to, services); err != nil {
 			return nil, nil, err
 		}
 		var image *string
-		if g := f.gateway(to.name); !g.selfManaged() && strings.Contains(g.Metadata.Annotations[proxyImage], "/") {
-			image = new(g.Metadata.Annotations[proxyImage])
+		if g := f.findGateway(to.name); !g.isSelfManaged() && strings.Contains(g.Metadata.Annotations[proxyImageAnnotation], "/") {
+			image = new(g.Metadata.Annotations[proxyImageAnnotation])
 		}
-		notes, steps = append(notes, more...), append(steps, f.awaitImage(to, image), programmed(to))
+		notes, steps = append(notes, more...), append(steps, f.awaitImageStep(to, image), awaitProgrammedStep(to))
 	}
-	sent, err := f.send(services, to, o.Percent)
+	sent, err := f.shiftTraffic(services, to, o.Percent)
 	return append(steps, sent...), notes, err
 }
 
-func others(names []string) string {
+func existingWaypointsHint(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}

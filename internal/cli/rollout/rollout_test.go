@@ -24,57 +24,57 @@ const shopObjects = `
 `
 
 // owners are what the pods of shop are made by.
-var owners = map[string]string{
+var shopPodOwners = map[string]string{
 	"ReplicaSet.v1.apps cart-6f": `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"cart-6f","namespace":"shop","ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"cart","controller":true}]},"spec":{"template":{"metadata":{}}}}`,
 	"Deployment.v1.apps cart":    `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"template":{"metadata":{}}}}`,
 	"StatefulSet.v1.apps web":    `{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"web","namespace":"shop"},"spec":{"template":{"metadata":{}}}}`,
 }
 
-func fromOwners(all map[string]string) func(kind, name string) (*object, error) {
-	return func(kind, name string) (*object, error) {
+func fakeObjectGetter(all map[string]string) func(kind, name string) (*kubeObject, error) {
+	return func(kind, name string) (*kubeObject, error) {
 		text, ok := all[kind+" "+name]
 		if !ok {
 			return nil, fmt.Errorf("there is no %s %s", kind, name)
 		}
-		var o object
+		var o kubeObject
 		return &o, json.Unmarshal([]byte(text), &o)
 	}
 }
 
 // shop has a Service for the pods of cart, one for those of web, and one for both. They may all go through a waypoint of the namespace.
-func shop(t *testing.T, waypoint string, more ...string) *Found {
+func shopState(t *testing.T, waypoint string, more ...string) *NamespaceState {
 	t.Helper()
 	label := ""
 	if waypoint != "" {
 		label = `,"istio.io/use-waypoint":"` + waypoint + `"`
 	}
-	return found(t, strings.Replace(shopObjects, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
+	return parseState(t, strings.Replace(shopObjects, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
 }
 
-func found(t *testing.T, objects string) *Found {
+func parseState(t *testing.T, objects string) *NamespaceState {
 	t.Helper()
-	f := &Found{get: fromOwners(owners)}
+	f := &NamespaceState{getObject: fakeObjectGetter(shopPodOwners)}
 	for line := range strings.Lines(strings.TrimSpace(objects)) {
-		var o object
+		var o kubeObject
 		if err := json.Unmarshal([]byte(line), &o); err != nil {
 			t.Fatalf("%v in %s", err, line)
 		}
 		if o.Kind == "Namespace" {
 			f.Namespace = o
 		} else {
-			f.add([]object{o})
+			f.addObjects([]kubeObject{o})
 		}
 	}
 	return f
 }
 
 // done is the namespace after steps.
-func done(t *testing.T, f *Found, steps []Step) *Found {
+func stateAfter(t *testing.T, f *NamespaceState, steps []Step) *NamespaceState {
 	t.Helper()
-	now := f.state()
+	now := f.snapshot()
 	for i := range steps {
 		if c := steps[i].change; c != nil {
-			now.apply(c)
+			now.applyChange(c)
 		}
 	}
 	var text strings.Builder
@@ -85,15 +85,15 @@ func done(t *testing.T, f *Found, steps []Step) *Found {
 		}
 		text.Write(append(b, '\n'))
 	}
-	return found(t, text.String())
+	return parseState(t, text.String())
 }
 
 // changes are the steps that change something, as people type them.
-func changes(steps []Step) string {
+func mutatingCommands(steps []Step) string {
 	var out []string
 	for i := range steps {
 		if steps[i].change != nil {
-			line, _, _ := strings.Cut(steps[i].Line(kubectl.Default), " <<")
+			line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.Default), " <<")
 			out = append(out, strings.TrimPrefix(line, "kubectl "))
 		}
 	}
@@ -101,12 +101,12 @@ func changes(steps []Step) string {
 }
 
 // led says where the connections of Service cart go, and which share.
-func (f *Found) ledCart() string {
+func (f *NamespaceState) cartRouting() string {
 	for i := range f.Services {
 		if s := &f.Services[i]; s.Metadata.Name == "cart" {
 			text := f.waypointOf(s).name
-			if canary, _ := led(s, useCanary, canaryNamespace); canary.name != "" {
-				text += " " + s.Metadata.Annotations[canaryWeight] + "% " + canary.name
+			if canary, _ := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel); canary.name != "" {
+				text += " " + s.Metadata.Annotations[canaryWeightAnnotation] + "% " + canary.name
 			}
 			return text
 		}
@@ -115,7 +115,7 @@ func (f *Found) ledCart() string {
 }
 
 // What people do, in any order: after each command the connections go where it says, and nothing is left without its policy.
-func TestEveryOrder(t *testing.T) {
+func TestCommandsWorkInAnyOrder(t *testing.T) {
 	for _, start := range []string{"waypoint", ""} {
 		for _, story := range []string{
 			"apply 0: START | canary 10: START 10% cart-waypoint | canary 100: cart-waypoint | canary 0: START | delete: START",
@@ -124,7 +124,7 @@ func TestEveryOrder(t *testing.T) {
 			"apply 10: START 10% cart-waypoint | delete: START | apply 100: cart-waypoint",
 			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | delete: refused",
 		} {
-			f := shop(t, start)
+			f := shopState(t, start)
 			for _, one := range strings.Split(story, " | ") {
 				command, want, _ := strings.Cut(one, ": ")
 				verb, share, _ := strings.Cut(command, " ")
@@ -138,7 +138,7 @@ func TestEveryOrder(t *testing.T) {
 				case "canary":
 					steps, _, err = Canary(f, o)
 				case "delete":
-					steps, _, err = f.remove("cart-waypoint")
+					steps, _, err = f.planDelete("cart-waypoint")
 				}
 				if want = strings.ReplaceAll(want, "START", start); start == "" && strings.Contains(want, "%") {
 					want = "refused" // there is nothing that the rest could go through
@@ -152,12 +152,12 @@ func TestEveryOrder(t *testing.T) {
 					}
 					continue
 				}
-				lost, err := f.Lost(steps)
-				next := done(t, f, steps)
-				if got := next.ledCart(); err != nil || got != want {
-					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err, changes(steps))
+				lost, err := f.UnenforcedAfter(steps)
+				next := stateAfter(t, f, steps)
+				if got := next.cartRouting(); err != nil || got != want {
+					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err, mutatingCommands(steps))
 				}
-				if leaves := f.ledCart() != "" && next.ledCart() == ""; (len(lost) > 0) != leaves {
+				if leaves := f.cartRouting() != "" && next.cartRouting() == ""; (len(lost) > 0) != leaves {
 					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
 				}
 				f = next
@@ -170,25 +170,25 @@ func TestEveryOrder(t *testing.T) {
 }
 
 // A waypoint that is not there, or that does not take Services, has nobody behind it who would enforce a policy: that is said before anything changes.
-func TestLost(t *testing.T) {
-	loses := func(f *Found, steps []Step) string {
+func TestUnenforcedAfter(t *testing.T) {
+	loses := func(f *NamespaceState, steps []Step) string {
 		t.Helper()
-		lost, err := f.Lost(steps)
+		lost, err := f.UnenforcedAfter(steps)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return fmt.Sprint(lost)
 	}
-	f := shop(t, "waypoint")
-	steps, _, err := f.remove("waypoint")
+	f := shopState(t, "waypoint")
+	steps, _, err := f.planDelete("waypoint")
 	if got := loses(f, steps); err != nil || !strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
 		t.Errorf("the namespace's waypoint is deleted, and loses %s, %v", got, err)
 	}
-	if got := changes(steps); !strings.Contains(got, "label namespace shop --overwrite istio.io/use-waypoint-") {
+	if got := mutatingCommands(steps); !strings.Contains(got, "label namespace shop --overwrite istio.io/use-waypoint-") {
 		t.Errorf("the namespace's label stays:\n%s", got)
 	}
 	steps, _, err = Apply(f, Options{Account: "cart", For: "service", Percent: 100})
-	f = done(t, f, steps)
+	f = stateAfter(t, f, steps)
 	if got := loses(f, steps); err != nil || got != "[]" {
 		t.Errorf("%v %s", err, got)
 	}
@@ -199,20 +199,20 @@ func TestLost(t *testing.T) {
 }
 
 // Labels that lead to a waypoint of the same name elsewhere are another's. Those of other namespaces that lead here are not.
-func TestOnlyItsOwnLabels(t *testing.T) {
-	f := shop(t, "waypoint",
+func TestDeleteRemovesOnlyMatchingLabels(t *testing.T) {
+	f := shopState(t, "waypoint",
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,
 		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
 		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
 		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
-	f.elsewhere = []object{}
-	var other object
+	f.externalUsers = []kubeObject{}
+	var other kubeObject
 	if err := json.Unmarshal([]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
 		t.Fatal(err)
 	}
-	f.elsewhere = append(f.elsewhere, other)
-	steps, _, err := f.remove("own")
-	if got, want := changes(steps), `annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
+	f.externalUsers = append(f.externalUsers, other)
+	steps, _, err := f.planDelete("own")
+	if got, want := mutatingCommands(steps), `annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
 label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint
 patch service near -n shop --type merge -p '{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null,"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint":null,"istio.io/use-waypoint-canary":"own"}}}'
 label service near -n shop --overwrite istio.io/use-waypoint-canary-
@@ -226,13 +226,13 @@ delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want
 
 func TestApply(t *testing.T) {
 	o := Options{Account: "cart", Image: "registry.example/waypoint:1", For: "service", Percent: 100}
-	steps, notes, err := Apply(shop(t, ""), o)
+	steps, notes, err := Apply(shopState(t, ""), o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var got []string
 	for i := range steps {
-		line, _, _ := strings.Cut(steps[i].Line(kubectl.Default), " <<")
+		line, _, _ := strings.Cut(steps[i].ShellCommand(kubectl.Default), " <<")
 		got = append(got, line)
 	}
 	if want := `kubectl apply -f -
@@ -250,14 +250,14 @@ until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=
 		"account web") {
 		t.Errorf("%s\n%q", steps[0].Stdin, notes)
 	}
-	if _, _, err := Apply(shop(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "in use: cart, web") {
+	if _, _, err := Apply(shopState(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
 }
 
 // An istiod with a revision looks at Gateways that name it.
-func TestRevision(t *testing.T) {
-	f := shop(t, "waypoint")
+func TestGatewayGetsRevisionLabel(t *testing.T) {
+	f := shopState(t, "waypoint")
 	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
 	for want, o := range map[string]Options{"istio.io/rev: blue": {}, "istio.io/rev: green": {Revision: "green"}} {
 		o.Account, o.For = "cart", "service"
@@ -273,7 +273,7 @@ func TestWaypointName(t *testing.T) {
 	seen := map[string]bool{}
 	for _, account := range []string{"cart", long, long + "b", "team.cart", "team-cart", "7up", strings.Repeat("a.", 100)} {
 		name := WaypointName(account)
-		if len(name) > 63 || !nameOfService.MatchString(name) || seen[name] || !strings.HasSuffix(name, "-waypoint") {
+		if len(name) > 63 || !serviceNamePattern.MatchString(name) || seen[name] || !strings.HasSuffix(name, "-waypoint") {
 			t.Errorf("%s: %s", account, name)
 		}
 		seen[name] = true
@@ -282,14 +282,14 @@ func TestWaypointName(t *testing.T) {
 		t.Error(got)
 	}
 	for _, name := range []string{long, "7up", "a.b", "none"} {
-		if _, _, err := Apply(shop(t, ""), Options{Account: "cart", For: "service", Waypoint: name}); err == nil {
+		if _, _, err := Apply(shopState(t, ""), Options{Account: "cart", For: "service", Waypoint: name}); err == nil {
 			t.Errorf("%s is taken", name)
 		}
 	}
 }
 
 // Labels of pods are changed where the outermost owner keeps them.
-func TestOwners(t *testing.T) {
+func TestPodLabelIsSetOnOutermostOwner(t *testing.T) {
 	owned := func(apiVersion, kind, name string) string {
 		return fmt.Sprintf(`"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"controller":true}]`, apiVersion, kind, name)
 	}
@@ -315,10 +315,10 @@ func TestOwners(t *testing.T) {
 		"v1 Node n1":             "is a static pod",
 	} {
 		o := strings.Fields(owner)
-		f := found(t, `{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
-		f.get = fromOwners(all)
+		f := parseState(t, `{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
+		f.getObject = fakeObjectGetter(all)
 		steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
-		if got := changes(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
+		if got := mutatingCommands(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
 			t.Errorf("%s: got %s\nwant %s", owner, got, want)
 		}
 	}

@@ -12,21 +12,21 @@ import (
 )
 
 // Result is the outcome of a [Check].
-type Result string
+type CheckResult string
 
 // The results of a check. Only Failed makes a [Report] fail.
 const (
-	Passed  Result = "ok"
-	Warning Result = "warning"
-	Failed  Result = "failed"
+	Passed  CheckResult = "ok"
+	Warning CheckResult = "warning"
+	Failed  CheckResult = "failed"
 )
 
 // A Check is one observation about a waypoint.
 type Check struct {
 	// Name is the kind of check, such as "replicas" or "certificate".
-	Name    string `json:"name"`
-	Result  Result `json:"result"`
-	Message string `json:"message"`
+	Name    string      `json:"name"`
+	Result  CheckResult `json:"result"`
+	Message string      `json:"message"`
 	// Hint says what to do. Every check that did not pass has one.
 	Hint string `json:"hint,omitempty"`
 }
@@ -38,12 +38,12 @@ type Report struct {
 	OK        bool    `json:"ok"`
 	Checks    []Check `json:"checks"`
 	// Changing is true while pods are starting or terminating.
-	Changing bool `json:"-"`
+	RolloutInProgress bool `json:"-"`
 }
 
-func (r *Report) pass(name, message string) { r.add(name, Passed, message, "") }
+func (r *Report) addPassed(name, message string) { r.addCheck(name, Passed, message, "") }
 
-func (r *Report) add(name string, result Result, message, hint string) {
+func (r *Report) addCheck(name string, result CheckResult, message, hint string) {
 	r.Checks = append(r.Checks, Check{name, result, message, hint})
 	r.OK = r.OK && result != Failed
 }
@@ -52,21 +52,21 @@ func (r *Report) add(name string, result Result, message, hint string) {
 // cluster and of each replica. An empty name selects the default waypoint. The
 // error is non-nil only if the namespace cannot be read.
 func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*Report, error) {
-	f, err := Find(ctx, k, namespace)
+	f, err := ReadNamespace(ctx, k, namespace)
 	if err != nil {
 		return nil, err
 	}
-	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypoints()))
+	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypointNames()))
 	r := &Report{Namespace: namespace, Gateway: waypoint, OK: true}
 	if !r.checkGateway(f) {
 		return r, nil
 	}
-	w, err := readWorkload(ctx, k, place{namespace, waypoint})
+	w, err := readWorkload(ctx, k, waypointRef{namespace, waypoint})
 	if err != nil {
 		return nil, err
 	}
-	r.checkWorkload(f.gateway(waypoint), w)
-	f.readOthers(ctx, k, waypoint)
+	r.checkWorkload(f.findGateway(waypoint), w)
+	f.readExternalUsers(ctx, k, waypoint)
 	services := r.checkTraffic(f)
 	r.checkProxies(readProxies(ctx, k, namespace, w.pods))
 	r.checkPolicies(f, services)
@@ -74,15 +74,15 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 }
 
 // checkGateway reports whether the Gateway exists and is a waypoint.
-func (r *Report) checkGateway(f *Found) bool {
-	switch g := f.gateway(r.Gateway); {
+func (r *Report) checkGateway(f *NamespaceState) bool {
+	switch g := f.findGateway(r.Gateway); {
 	case g == nil:
-		r.add("gateway", Failed,
-			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace, others(f.waypoints())),
+		r.addCheck("gateway", Failed,
+			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace, existingWaypointsHint(f.waypointNames())),
 			"Check the name and the namespace (-n), or create the waypoint.")
 		return false
-	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, listener.isHBONE):
-		r.add("gateway", Failed,
+	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, gatewayListener.isHBONE):
+		r.addCheck("gateway", Failed,
 			fmt.Sprintf("Gateway %s is not a waypoint: its class is %s", r.Gateway, g.Spec.GatewayClassName),
 			"Name a Gateway of class "+waypointClass+".")
 		return false
@@ -94,50 +94,50 @@ func (r *Report) checkGateway(f *Found) bool {
 }
 
 // checkCondition checks that a status condition of an object is true.
-func (r *Report) checkCondition(name string, o *object, kind, claim, hint string) {
-	switch c := o.condition(kind); {
+func (r *Report) checkCondition(name string, o *kubeObject, kind, claim, hint string) {
+	switch c := o.findCondition(kind); {
 	case c == nil:
-		r.add(name, Failed, claim+": not confirmed by istiod", hint)
+		r.addCheck(name, Failed, claim+": not confirmed by istiod", hint)
 	case c.Status != "True":
-		r.add(name, Failed, fmt.Sprintf("%s: no (%s: %s)", claim, c.Reason, c.Message), hint)
+		r.addCheck(name, Failed, fmt.Sprintf("%s: no (%s: %s)", claim, c.Reason, c.Message), hint)
 	default:
-		r.pass(name, claim)
+		r.addPassed(name, claim)
 	}
 }
 
 // checkWorkload checks the number, the state and the images of the pods.
-func (r *Report) checkWorkload(g *object, w *workload) {
-	d, ready := w.deployment, w.readyPods()
+func (r *Report) checkWorkload(g *kubeObject, w *waypointWorkload) {
+	d, ready := w.deployment, w.readyPodCount()
 	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
 	if d != nil {
 		wanted = d.Spec.Replicas
 		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace, d.Metadata.Name)
-		r.Changing = !d.rolledOut()
+		r.RolloutInProgress = !d.isRolledOut()
 	}
 	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
-		r.add("replicas", Failed, message, describe)
+		r.addCheck("replicas", Failed, message, describe)
 	} else {
-		r.pass("replicas", message)
+		r.addPassed("replicas", message)
 	}
 	if d != nil && d.creationError() != "" {
-		r.add("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
+		r.addCheck("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
 	}
 	var images []string
 	for i := range w.pods {
 		switch p := &w.pods[i]; {
 		case p.Terminating():
-			r.Changing = true
+			r.RolloutInProgress = true
 		case p.Ready():
 			images = append(images, p.Image())
-		case p.Obstacle().Failing:
-			r.add("pod", Failed, "pod "+p.Name()+" is not ready: "+p.Obstacle().String(), p.Hint(r.Namespace))
+		case p.NotReadyReason().Failing:
+			r.addCheck("pod", Failed, "pod "+p.Name()+" is not ready: "+p.NotReadyReason().String(), p.Hint(r.Namespace))
 		default:
-			r.add("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.Obstacle().String(), p.Hint(r.Namespace))
+			r.addCheck("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.NotReadyReason().String(), p.Hint(r.Namespace))
 		}
 	}
 	slices.Sort(images)
 	for _, image := range slices.Compact(images) {
-		r.pass("image", "running image: "+image)
+		r.addPassed("image", "running image: "+image)
 	}
 	if d != nil {
 		r.checkRequestedImage(g, w)
@@ -146,48 +146,48 @@ func (r *Report) checkWorkload(g *object, w *workload) {
 
 // checkRequestedImage checks that the ready pods run the image that the Gateway
 // and the Deployment specify.
-func (r *Report) checkRequestedImage(g *object, w *workload) {
-	d, annotated := w.deployment, g.Metadata.Annotations[proxyImage]
+func (r *Report) checkRequestedImage(g *kubeObject, w *waypointWorkload) {
+	d, annotated := w.deployment, g.Metadata.Annotations[proxyImageAnnotation]
 	image := d.Spec.Template.Image()
 	switch {
-	case g.selfManaged() && annotated != "" && annotated != image:
-		r.add("image", Warning, "the Gateway's "+proxyImage+" annotation has no effect",
+	case g.isSelfManaged() && annotated != "" && annotated != image:
+		r.addCheck("image", Warning, "the Gateway's "+proxyImageAnnotation+" annotation has no effect",
 			"istiod does not manage this Deployment. Set the image in the Helm values.")
-	case !g.selfManaged() && !d.uses(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+	case !g.isSelfManaged() && !d.usesImage(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
 		hint := "If this persists, check istiod's log."
 		if annotated != "" && !strings.Contains(annotated, "/") {
 			hint = "Istio ignores an image name without a slash. Add the registry or repository."
 		}
-		r.add("image", Failed, fmt.Sprintf("the Gateway requests %s, but the Deployment has image %s",
+		r.addCheck("image", Failed, fmt.Sprintf("the Gateway requests %s, but the Deployment has image %s",
 			cmp.Or(annotated, "Istio's default image"), image), hint)
-	case !d.rolledOut():
+	case !d.isRolledOut():
 		result := Warning
 		if !slices.ContainsFunc(w.pods, func(p replicas.Pod) bool { return p.Ready() && p.Image() == image }) {
 			result = Failed
 		}
-		r.add("image", result, "the rollout of image "+image+" is not complete",
+		r.addCheck("image", result, "the rollout of image "+image+" is not complete",
 			fmt.Sprintf("Follow it with: kubectl rollout status -n %s deployment/%s", r.Namespace, d.Metadata.Name))
 	}
 }
 
 // checkPolicies lists the policies and extensions that target the waypoint or
 // one of its Services.
-func (r *Report) checkPolicies(f *Found, services []string) {
+func (r *Report) checkPolicies(f *NamespaceState, services []string) {
 	for _, p := range slices.Concat(f.policies, f.extensions) {
-		for _, ref := range p.targets() {
+		for _, ref := range p.targetRefs() {
 			target := strings.ToLower(ref.Kind) + " " + ref.Name
 			switch {
-			case p.in() != r.Namespace:
+			case p.namespace() != r.Namespace:
 			case target != "gateway "+r.Gateway && (ref.Kind != "Service" || !slices.Contains(services, ref.Name)):
 			case p.Kind == "AuthorizationPolicy": // istiod reports a status only for this kind.
 				claim := "policy " + p.Metadata.Name + " applies to " + target
-				if c := p.condition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
-					r.add("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")
+				if c := p.findCondition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
+					r.addCheck("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")
 					continue
 				}
 				r.checkCondition("policy", &p, "WaypointAccepted", claim, "Check the policy's targetRefs.")
 			default:
-				r.pass("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
+				r.addPassed("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
 			}
 		}
 	}

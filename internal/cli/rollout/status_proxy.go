@@ -20,31 +20,31 @@ import (
 )
 
 // proxy is what a replica's admin port reports.
-type proxy struct {
-	pod      string
-	ready    bool
-	err      error
-	version  string
-	top      *admin.Top // nil if the proxy is Envoy
-	expires  time.Time  // of the certificate; zero if there is none
-	requests float64
+type proxyStatus struct {
+	pod          string
+	ready        bool
+	err          error
+	version      string
+	top          *admin.TopSnapshot // nil if the proxy is Envoy
+	certExpiry   time.Time          // of the certificate; zero if there is none
+	requestCount float64
 }
 
 // readProxies queries all running pods, a few at a time.
-func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxy {
-	var proxies []*proxy
+func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxyStatus {
+	var proxies []*proxyStatus
 	var reads sync.WaitGroup
 	slots := make(chan struct{}, 8) // Each read runs a kubectl process.
 	for i := range pods {
 		if !pods[i].Running() || pods[i].Terminating() {
 			continue
 		}
-		p := &proxy{pod: pods[i].Name(), ready: pods[i].Ready()}
+		p := &proxyStatus{pod: pods[i].Name(), ready: pods[i].Ready()}
 		proxies = append(proxies, p)
 		reads.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			p.err = p.connect(ctx, k, namespace)
+			p.err = p.fetch(ctx, k, namespace)
 		})
 	}
 	reads.Wait()
@@ -53,16 +53,16 @@ func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods 
 
 // connect reads the admin port through kubectl port-forward, or through kubectl
 // exec if the user may not forward ports.
-func (p *proxy) connect(ctx context.Context, k kubectl.Command, namespace string) error {
+func (p *proxyStatus) fetch(ctx context.Context, k kubectl.Command, namespace string) error {
 	tunnel, err := k.Forward(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
 	if err == nil {
 		defer tunnel.Close()
-		return p.read(func(path string) ([]byte, error) { return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path) })
+		return p.readEndpoints(func(path string) ([]byte, error) { return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path) })
 	}
 	if !kubectl.IsForbidden(err) {
 		return err
 	}
-	execErr := p.read(func(path string) ([]byte, error) {
+	execErr := p.readEndpoints(func(path string) ([]byte, error) {
 		return k.Run(ctx, "", "exec", "-n", namespace, p.pod, "-c", replicas.ProxyContainer, "--",
 			"pilot-agent", "request", "GET", path)
 	})
@@ -72,10 +72,10 @@ func (p *proxy) connect(ctx context.Context, k kubectl.Command, namespace string
 	return execErr
 }
 
-var requestCounter = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
+var requestCounterPattern = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
 
 // read fills in p from the admin endpoints that get returns.
-func (p *proxy) read(get func(path string) ([]byte, error)) error {
+func (p *proxyStatus) readEndpoints(get func(path string) ([]byte, error)) error {
 	decode := func(path string, v any) error {
 		body, err := get(path)
 		if err != nil {
@@ -95,7 +95,7 @@ func (p *proxy) read(get func(path string) ([]byte, error)) error {
 		p.version = parts[1]
 	}
 	if strings.HasPrefix(parts[len(parts)-1], "go") {
-		p.top = &admin.Top{}
+		p.top = &admin.TopSnapshot{}
 		if err := decode("top", p.top); err != nil {
 			return err
 		}
@@ -111,112 +111,112 @@ func (p *proxy) read(get func(path string) ([]byte, error)) error {
 		return err
 	}
 	for _, c := range certs.Certificates {
-		if len(c.Chain) > 0 && (p.expires.IsZero() || c.Chain[0].Expires.Before(p.expires)) {
-			p.expires = c.Chain[0].Expires
+		if len(c.Chain) > 0 && (p.certExpiry.IsZero() || c.Chain[0].Expires.Before(p.certExpiry)) {
+			p.certExpiry = c.Chain[0].Expires
 		}
 	}
 	metrics, err := get("stats/prometheus?filter=" + url.QueryEscape("istio_(requests|tcp_connections_opened)_total"))
-	for _, m := range requestCounter.FindAllSubmatch(metrics, -1) {
+	for _, m := range requestCounterPattern.FindAllSubmatch(metrics, -1) {
 		if v, err := strconv.ParseFloat(string(m[1]), 64); err == nil {
-			p.requests += v
+			p.requestCount += v
 		}
 	}
 	return err
 }
 
 // checkProxies checks each replica's own view of its state.
-func (r *Report) checkProxies(proxies []*proxy) {
+func (r *Report) checkProxies(proxies []*proxyStatus) {
 	requests, reached := 0.0, 0
 	for _, p := range proxies {
 		switch {
 		case kubectl.IsForbidden(p.err):
-			r.add("proxy", Failed, "cannot query the pods: "+p.err.Error(), "Ask a cluster admin for this permission.")
+			r.addCheck("proxy", Failed, "cannot query the pods: "+p.err.Error(), "Ask a cluster admin for this permission.")
 			return
 		case p.err != nil && !p.ready: // It may not have opened the port yet.
 		case p.err != nil:
-			r.add("proxy", Failed, "cannot query pod "+p.pod+": "+p.err.Error(), r.logHint(p))
+			r.addCheck("proxy", Failed, "cannot query pod "+p.pod+": "+p.err.Error(), r.logHint(p))
 		default:
 			r.checkProxy(p)
-			requests, reached = requests+p.requests, reached+1
+			requests, reached = requests+p.requestCount, reached+1
 		}
 	}
 	message := fmt.Sprintf("requests and TCP connections handled by the current pods: %.0f", requests)
 	if requests > 0 {
-		r.pass("traffic", message)
+		r.addPassed("traffic", message)
 	} else if reached > 0 {
-		r.add("traffic", Warning, message, "This is normal for new pods. Otherwise, check that the clients are in "+
+		r.addCheck("traffic", Warning, message, "This is normal for new pods. Otherwise, check that the clients are in "+
 			"the ambient mesh.")
 	}
 }
 
-func (r *Report) logHint(p *proxy) string {
+func (r *Report) logHint(p *proxyStatus) string {
 	return fmt.Sprintf("Check its log: kubectl logs -n %s %s", r.Namespace, p.pod)
 }
 
-func (r *Report) checkProxy(p *proxy) {
+func (r *Report) checkProxy(p *proxyStatus) {
 	pod, failure := "pod "+p.pod, Failed
 	if !p.ready { // A starting pod has no connection or certificate yet, and gets no traffic.
 		failure = Warning
 	}
 	switch {
 	case p.top == nil:
-		r.add("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
+		r.addCheck("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
 			"Check it with: istioctl proxy-status")
-	case p.top.Waiting != "":
-		r.add("proxy", failure, pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.Waiting, r.logHint(p))
+	case p.top.NotReadyReason != "":
+		r.addCheck("proxy", failure, pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.NotReadyReason, r.logHint(p))
 	default:
-		r.pass("proxy", pod+" runs gowaypoint "+p.version)
+		r.addPassed("proxy", pod+" runs gowaypoint "+p.version)
 	}
 	const caHint = "Check the logs of istiod or your CA."
-	switch expires := p.expires.UTC().Format(time.RFC3339); {
-	case p.expires.IsZero() && p.top == nil: // Envoy requests none until a Service uses it.
-		r.add("certificate", Warning, pod+" has no certificate", caHint)
-	case p.expires.IsZero():
-		r.add("certificate", failure, pod+" has no certificate", caHint)
-	case time.Until(p.expires) <= 0:
-		r.add("certificate", Failed, pod+" has a certificate that expired at "+expires, caHint)
+	switch expires := p.certExpiry.UTC().Format(time.RFC3339); {
+	case p.certExpiry.IsZero() && p.top == nil: // Envoy requests none until a Service uses it.
+		r.addCheck("certificate", Warning, pod+" has no certificate", caHint)
+	case p.certExpiry.IsZero():
+		r.addCheck("certificate", failure, pod+" has no certificate", caHint)
+	case time.Until(p.certExpiry) <= 0:
+		r.addCheck("certificate", Failed, pod+" has a certificate that expired at "+expires, caHint)
 	default:
-		r.pass("certificate", pod+" has a certificate that is valid until "+expires)
+		r.addPassed("certificate", pod+" has a certificate that is valid until "+expires)
 	}
 	if p.top == nil {
 		return
 	}
-	if p.top.Control.Connected {
-		r.pass("istiod", pod+" is connected to istiod")
+	if p.top.ControlPlane.Connected {
+		r.addPassed("istiod", pod+" is connected to istiod")
 	} else {
-		r.add("istiod", failure, strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.Control.Error, ": "),
+		r.addCheck("istiod", failure, strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.ControlPlane.Error, ": "),
 			"Check that istiod is running and that the pod can reach it on port 15012.")
 	}
 	r.checkProblems(p)
 }
 
 // checkProblems reports the problems that a replica has found in itself.
-func (r *Report) checkProblems(p *proxy) {
+func (r *Report) checkProblems(p *proxyStatus) {
 	if !slices.ContainsFunc(p.top.Problems, func(problem problems.Problem) bool {
-		return problem.Kind == problems.Refused || problem.Kind == problems.Behind
+		return problem.Kind == problems.ConfigFailsClosed || problem.Kind == problems.ConfigStale
 	}) {
-		r.pass("configuration", "pod "+p.pod+" has rejected no configuration")
+		r.addPassed("configuration", "pod "+p.pod+" has rejected no configuration")
 	}
 	for _, problem := range p.top.Problems {
 		name, result, text := "proxy", Failed, problem.Reason
 		switch problem.Kind {
-		case problems.Istiod:
+		case problems.IstiodUnreachable:
 			continue // The istiod check covers it.
-		case problems.Certificate:
+		case problems.CertificateUnavailable:
 			name = "certificate"
-		case problems.Refused:
+		case problems.ConfigFailsClosed:
 			name, text = "configuration", "rejected configuration fails closed: "+text
-		case problems.Behind:
+		case problems.ConfigStale:
 			name, text = "configuration", "a configuration update was rejected: "+text
-		case problems.Inexact:
+		case problems.ConfigPartlySupported:
 			name, result = "configuration", Warning
-		case problems.Clients: // One client with a bad certificate can cause this.
+		case problems.CertificateRejected: // One client with a bad certificate can cause this.
 			result = Warning
 		default:
 		}
 		if problem.Affects != "" {
 			text += " (" + problem.Affects + ")"
 		}
-		r.add(name, result, "pod "+p.pod+": "+text, cmp.Or(problem.LookAt, r.logHint(p)))
+		r.addCheck(name, result, "pod "+p.pod+": "+text, cmp.Or(problem.Hint, r.logHint(p)))
 	}
 }

@@ -17,7 +17,7 @@ const healthyShop = `
 `
 
 // problemsIn returns the checks that did not pass, as "name=result" words.
-func problemsIn(t *testing.T, r *Report) string {
+func unpassedChecks(t *testing.T, r *Report) string {
 	t.Helper()
 	var words []string
 	for _, c := range r.Checks {
@@ -47,8 +47,8 @@ func TestStatusOfTraffic(t *testing.T) {
 		},
 	} {
 		r := &Report{Namespace: "shop", Gateway: "waypoint", OK: true}
-		r.checkTraffic(found(t, strings.Replace(healthyShop, c.from, c.to, 1)))
-		if got := problemsIn(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
+		r.checkTraffic(parseState(t, strings.Replace(healthyShop, c.from, c.to, 1)))
+		if got := unpassedChecks(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
 			t.Errorf("%s: got %q and OK %v, want %q\n%+v", c.name, got, r.OK, c.want, r.Checks)
 		}
 	}
@@ -57,18 +57,18 @@ func TestStatusOfTraffic(t *testing.T) {
 func TestStatusOfImages(t *testing.T) {
 	for _, c := range []struct {
 		name, annotation string
-		workload         *workload
+		workload         *waypointWorkload
 		want             string
 	}{
-		{"healthy", "a/new", workloadOf(t, "a/new", "a/new", readyStatus), ""},
-		{"ignored annotation", "new", workloadOf(t, "a/old", "a/old", readyStatus), "image=failed"},
-		{"failed upgrade", "a/new", workloadOf(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), "pod=failed image=failed"},
-		{"no Deployment", "a/new", &workload{}, "replicas=failed"},
+		{"healthy", "a/new", newTestWorkload(t, "a/new", "a/new", readyStatus), ""},
+		{"ignored annotation", "new", newTestWorkload(t, "a/old", "a/old", readyStatus), "image=failed"},
+		{"failed upgrade", "a/new", newTestWorkload(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), "pod=failed image=failed"},
+		{"no Deployment", "a/new", &waypointWorkload{}, "replicas=failed"},
 	} {
-		r, gateway := &Report{}, &object{}
-		gateway.Metadata.Annotations = map[string]string{proxyImage: c.annotation}
+		r, gateway := &Report{}, &kubeObject{}
+		gateway.Metadata.Annotations = map[string]string{proxyImageAnnotation: c.annotation}
 		r.checkWorkload(gateway, c.workload)
-		if got := problemsIn(t, r); got != c.want {
+		if got := unpassedChecks(t, r); got != c.want {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
@@ -94,9 +94,9 @@ func TestStatusOfReplicas(t *testing.T) {
 		{"certs", "{}", "certificate=failed"},
 		{"server_info", `{"version":"abc/1.36.0/Clean/RELEASE/BoringSSL"}`, "proxy=warning"},
 	} {
-		proxies := []*proxy{{pod: "a", ready: true}, {pod: "b", ready: true}}
+		proxies := []*proxyStatus{{pod: "a", ready: true}, {pod: "b", ready: true}}
 		for i, p := range proxies {
-			p.err = p.read(func(path string) ([]byte, error) {
+			p.err = p.readEndpoints(func(path string) ([]byte, error) {
 				if path, _, _ = strings.Cut(path, "?"); i == 1 && path == c.path {
 					return []byte(c.body), nil
 				}
@@ -105,7 +105,7 @@ func TestStatusOfReplicas(t *testing.T) {
 		}
 		r := &Report{}
 		r.checkProxies(proxies)
-		if got := problemsIn(t, r); got != c.want {
+		if got := unpassedChecks(t, r); got != c.want {
 			t.Errorf("/%s is %s: got %q, want %q", c.path, c.body, got, c.want)
 		}
 	}

@@ -8,26 +8,26 @@ import (
 )
 
 const (
-	dataplaneMode = "istio.io/dataplane-mode"
+	dataplaneModeLabel = "istio.io/dataplane-mode"
 	// redirection is the annotation that istio-cni adds to the pods it enrolls.
-	redirection   = "ambient.istio.io/redirection"
-	sidecarStatus = "sidecar.istio.io/status"
-	waypointBound = "istio.io/WaypointBound"
+	redirectionAnnotation   = "ambient.istio.io/redirection"
+	sidecarStatusAnnotation = "sidecar.istio.io/status"
+	waypointBoundCondition  = "istio.io/WaypointBound"
 )
 
 // checkTraffic checks that traffic is directed to the waypoint, and returns the
 // names of the Services that use it.
-func (r *Report) checkTraffic(f *Found) (names []string) {
-	here := place{r.Namespace, r.Gateway}
-	handles := cmp.Or(f.gateway(r.Gateway).Metadata.Labels[waypointFor], "service")
+func (r *Report) checkTraffic(f *NamespaceState) (names []string) {
+	here := waypointRef{r.Namespace, r.Gateway}
+	handles := cmp.Or(f.findGateway(r.Gateway).Metadata.Labels[waypointForLabel], "service")
 	before := len(r.Checks)
-	var services, pods []*object
-	for _, o := range slices.Concat(f.Services, f.entries) {
-		_, labeled := led(&o, useWaypoint, useNamespace)
+	var services, pods []*kubeObject
+	for _, o := range slices.Concat(f.Services, f.meshEntries) {
+		_, labeled := labeledWaypoint(&o, useWaypointLabel, waypointNamespaceLabel)
 		switch {
 		case o.Kind == "WorkloadEntry":
 			if f.waypointOf(&o) == here && (handles == "workload" || handles == "all") {
-				r.pass("binding", show(&o)+" uses the waypoint")
+				r.addPassed("binding", describeObject(&o)+" uses the waypoint")
 			}
 		case o.isGatewayService(), o.Spec.Type == "ExternalName": // Istio binds neither.
 		case !labeled && handles == "workload": // The namespace's label is meant for its pods.
@@ -35,40 +35,40 @@ func (r *Report) checkTraffic(f *Found) (names []string) {
 			services, names = append(services, &o), append(names, o.Metadata.Name)
 		}
 	}
-	for i := range f.elsewhere {
-		o := &f.elsewhere[i]
-		if own, _ := led(o, useWaypoint, useNamespace); o.Kind != "Namespace" {
+	for i := range f.externalUsers {
+		o := &f.externalUsers[i]
+		if own, _ := labeledWaypoint(o, useWaypointLabel, waypointNamespaceLabel); o.Kind != "Namespace" {
 			r.checkBinding(o, own)
 		} else if own == here {
-			r.pass("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
+			r.addPassed("binding", "namespace "+o.Metadata.Name+" is labeled to use the waypoint")
 		}
 	}
-	var clients []*object
+	var clients []*kubeObject
 	direct := 0
 	for i := range f.Pods {
 		p := &f.Pods[i]
-		if p.Metadata.Labels[gatewayName] != "" || p.Status.Phase != "Running" || p.Metadata.DeletionTimestamp != "" {
+		if p.Metadata.Labels[gatewayNameLabel] != "" || p.Status.Phase != "Running" || p.Metadata.DeletionTimestamp != "" {
 			continue
 		}
 		switch {
 		case f.waypointOf(p) == here && (handles == "workload" || handles == "all"):
 			pods, direct = append(pods, p), direct+1
-		case slices.ContainsFunc(services, func(s *object) bool { return s.selects(p) }):
+		case slices.ContainsFunc(services, func(s *kubeObject) bool { return s.selectsPod(p) }):
 			pods = append(pods, p)
 		default:
 			clients = append(clients, p)
 		}
 	}
-	label := useWaypoint + "=" + r.Gateway
+	label := useWaypointLabel + "=" + r.Gateway
 	switch {
 	case direct > 0:
-		r.pass("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
+		r.addPassed("binding", fmt.Sprintf("pods that use the waypoint for traffic to their IPs: %d", direct))
 	case len(r.Checks) > before:
-	case f.inherited() == here:
-		r.add("binding", Warning, "the namespace is labeled to use the waypoint, but nothing in it does",
-			"Deploy a Service, or remove the "+useWaypoint+" labels that override the namespace's.")
+	case f.namespaceWaypoint() == here:
+		r.addCheck("binding", Warning, "the namespace is labeled to use the waypoint, but nothing in it does",
+			"Deploy a Service, or remove the "+useWaypointLabel+" labels that override the namespace's.")
 	default:
-		r.add("binding", Failed, "no Service or pod uses the waypoint",
+		r.addCheck("binding", Failed, "no Service or pod uses the waypoint",
 			"Add the label "+label+" to the namespace, a Service or a pod.")
 	}
 	r.checkEnrollment(f, pods, clients)
@@ -77,74 +77,74 @@ func (r *Report) checkTraffic(f *Found) (names []string) {
 
 // checkBinding checks a Service or ServiceEntry whose primary waypoint is own.
 // It reports whether the object is labeled to use the waypoint.
-func (r *Report) checkBinding(o *object, own place) bool {
-	here, name := place{r.Namespace, r.Gateway}, show(o)
-	if o.in() != r.Namespace {
-		name += " in namespace " + o.in()
+func (r *Report) checkBinding(o *kubeObject, own waypointRef) bool {
+	here, name := waypointRef{r.Namespace, r.Gateway}, describeObject(o)
+	if o.namespace() != r.Namespace {
+		name += " in namespace " + o.namespace()
 	}
-	const hint = "Check the " + useWaypoint + " label, and the Gateway's " + waypointFor + " label and allowedRoutes."
-	claim, c := name+" uses the waypoint", o.condition(waypointBound)
+	const hint = "Check the " + useWaypointLabel + " label, and the Gateway's " + waypointForLabel + " label and allowedRoutes."
+	claim, c := name+" uses the waypoint", o.findCondition(waypointBoundCondition)
 	rejected := c != nil && c.Status == "True" && !strings.Contains(c.Message+".", "waypoint "+here.String()+".")
 	if own != here {
-		if canary, _ := led(o, useCanary, canaryNamespace); canary != here {
+		if canary, _ := labeledWaypoint(o, canaryLabel, canaryNamespaceLabel); canary != here {
 			return false
 		}
 		claim = fmt.Sprintf("%s sends %s%% of its connections to the waypoint", name,
-			cmp.Or(o.Metadata.Annotations[canaryWeight], "0"))
-		rejected = c != nil && strings.Contains(c.Message, canaryRefused)
+			cmp.Or(o.Metadata.Annotations[canaryWeightAnnotation], "0"))
+		rejected = c != nil && strings.Contains(c.Message, canaryRejectedMessage)
 	}
 	if rejected {
-		r.add("binding", Failed, claim+": no ("+c.Message+")", hint)
+		r.addCheck("binding", Failed, claim+": no ("+c.Message+")", hint)
 	} else {
-		r.checkCondition("binding", o, waypointBound, claim, hint)
+		r.checkCondition("binding", o, waypointBoundCondition, claim, hint)
 	}
 	return true
 }
 
 // enrolled reports whether ztunnel handles a pod's traffic. The labels are
 // checked too, because the annotation stays if istio-cni is not running.
-func (f *Found) enrolled(p *object) bool {
-	mode := cmp.Or(p.Metadata.Labels[dataplaneMode], f.Namespace.Metadata.Labels[dataplaneMode])
-	return mode == "ambient" && p.Metadata.Annotations[redirection] == "enabled"
+func (f *NamespaceState) isEnrolled(p *kubeObject) bool {
+	mode := cmp.Or(p.Metadata.Labels[dataplaneModeLabel], f.Namespace.Metadata.Labels[dataplaneModeLabel])
+	return mode == "ambient" && p.Metadata.Annotations[redirectionAnnotation] == "enabled"
 }
 
 // checkEnrollment checks that the pods behind the waypoint, and the namespace's
 // other pods, are in the ambient mesh. Only ztunnel sends traffic to a waypoint.
-func (r *Report) checkEnrollment(f *Found, backends, clients []*object) {
-	hint := "Check the pods' " + dataplaneMode + " label, and that istio-cni and ztunnel run on their nodes."
-	if f.Namespace.Metadata.Labels[dataplaneMode] != "ambient" {
+func (r *Report) checkEnrollment(f *NamespaceState, backends, clients []*kubeObject) {
+	hint := "Check the pods' " + dataplaneModeLabel + " label, and that istio-cni and ztunnel run on their nodes."
+	if f.Namespace.Metadata.Labels[dataplaneModeLabel] != "ambient" {
 		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " +
-			dataplaneMode + "=ambient"
+			dataplaneModeLabel + "=ambient"
 	}
 	var outside, bypassing []string
 	for _, p := range backends {
 		switch {
-		case f.enrolled(p):
-		case p.Metadata.Annotations[sidecarStatus] != "": // It is in the mesh, but not as a client of waypoints.
+		case f.isEnrolled(p):
+		case p.Metadata.Annotations[sidecarStatusAnnotation] != "": // It is in the mesh, but not as a client of waypoints.
 			bypassing = append(bypassing, p.Metadata.Name)
 		default:
 			outside = append(outside, p.Metadata.Name)
 		}
 	}
 	if len(outside) > 0 {
-		r.add("enrollment", Failed, "pods behind the waypoint are not in the ambient mesh, so requests can bypass "+
-			"its policies: "+abbreviate(outside), hint)
+		r.addCheck("enrollment", Failed, "pods behind the waypoint are not in the ambient mesh, so requests can bypass "+
+			"its policies: "+abbreviateNames(outside), hint)
 	} else if n := len(backends) - len(bypassing); n > 0 {
-		r.pass("enrollment", fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
+		r.addPassed("enrollment", fmt.Sprintf("pods behind the waypoint in the ambient mesh: %d of %d", n, len(backends)))
 	}
 	for _, p := range clients {
-		if !f.enrolled(p) {
+		if !f.isEnrolled(p) {
 			bypassing = append(bypassing, p.Metadata.Name)
 		}
 	}
 	if len(bypassing) > 0 {
-		r.add("enrollment", Warning, "requests from pods outside the ambient mesh bypass the waypoint: "+
-			abbreviate(bypassing), hint)
+		r.addCheck("enrollment", Warning, "requests from pods outside the ambient mesh bypass the waypoint: "+
+			abbreviateNames(bypassing), hint)
 	}
 }
 
 // abbreviate joins the first few names and counts the rest.
-func abbreviate(names []string) string {
+func abbreviateNames(names []string) string {
 	const shown = 5
 	if len(names) > shown {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:shown], ", "), len(names)-shown)

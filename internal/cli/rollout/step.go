@@ -19,50 +19,52 @@ type Step struct {
 	Args  []string
 	Stdin string // a manifest
 	// Until has the call repeated until its output says something; nil takes it once.
-	Until *Until
+	Until *OutputCondition
 	// change is what the step does to the mesh.
-	change *change
+	change *objectChange
 	// ready, if set, replaces the call when the step is run, so that the command
 	// can report progress and why a pod fails.
-	ready *readiness
+	readiness *readinessCondition
 	// delay, if set, makes the step a pause instead of a call.
 	delay time.Duration
 }
 
-func pause(d time.Duration) Step {
+func pauseStep(d time.Duration) Step {
 	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, delay: d}
 }
 
 // Until is what the output of a step has to have in the end, or no longer to have.
-type Until struct {
-	Has string
-	Not bool
+type OutputCondition struct {
+	Substring string
+	Absent    bool
 }
 
-func (u *Until) met(output string) bool { return strings.Contains(output, u.Has) != u.Not }
+func (u *OutputCondition) isMet(output string) bool {
+	return strings.Contains(output, u.Substring) != u.Absent
+}
 
 // change is a merge patch of an object, which makes it if it is not there; without a patch, the object goes.
-type change struct {
+type objectChange struct {
 	kind, namespace, name string
-	patch                 fields
+	patch                 jsonObject
 }
 
-type fields = map[string]any
+type jsonObject = map[string]any
 
 // Line is the step for a shell.
-func (s *Step) Line(k kubectl.Command) string {
-	line := k.Line(s.Args...)
+func (s *Step) ShellCommand(k kubectl.Command) string {
+	line := k.CommandLine(s.Args...)
 	switch {
 	case s.delay > 0:
 		return strings.Join(s.Args, " ")
-	case s.ready != nil:
-		for _, args := range slices.Backward(s.ready.prelude()) {
-			line = k.Line(args...) + "\n" + line
+	case s.readiness != nil:
+		for _, args := range slices.Backward(s.readiness.scriptPrelude()) {
+			line = k.CommandLine(args...) + "\n" + line
 		}
-	case s.Until != nil && s.Until.Not:
-		return "while " + line + " | grep -qF " + query.Quote(s.Until.Has) + "; do sleep 1; done"
+	case s.Until != nil && s.Until.Absent:
+		return "while " + line + " | grep -qF " + query.ShellQuote(s.Until.Substring) + "; do sleep 1; done"
 	case s.Until != nil:
-		return "until " + line + " | grep -qF " + query.Quote(s.Until.Has) + "; do sleep 1; done"
+		return "until " + line + " | grep -qF " + query.ShellQuote(s.Until.Substring) + "; do sleep 1; done"
 	case s.Stdin != "":
 		line += " <<'EOF'\n" + strings.TrimSpace(s.Stdin) + "\nEOF"
 	}
@@ -70,7 +72,7 @@ func (s *Step) Line(k kubectl.Command) string {
 }
 
 // patience is how long istiod may take to report a change in a status.
-const patience = 2 * time.Minute
+const istiodTimeout = 2 * time.Minute
 
 // Run executes the steps in order and stops at the first failure, because later
 // steps rely on earlier ones. It writes kubectl's output to out and progress
@@ -79,10 +81,12 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 	for i := range steps {
 		var err error
 		switch s := &steps[i]; {
-		case s.ready != nil:
-			read := func(ctx context.Context) (*workload, error) { return readWorkload(ctx, k, s.ready.waypoint) }
+		case s.readiness != nil:
+			read := func(ctx context.Context) (*waypointWorkload, error) {
+				return readWorkload(ctx, k, s.readiness.waypoint)
+			}
 			// All such waits come before the first change to a Service or a pod.
-			if err = s.ready.await(ctx, read, log); err != nil {
+			if err = s.readiness.await(ctx, read, log); err != nil {
 				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
 			}
 		case s.delay > 0:
@@ -92,7 +96,7 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 			case <-time.After(s.delay):
 			}
 		case s.Until != nil:
-			err = s.await(ctx, k)
+			err = s.pollUntilMet(ctx, k)
 		default:
 			var output []byte
 			output, err = k.Run(ctx, s.Stdin, s.Args...)
@@ -105,19 +109,19 @@ func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Write
 	return nil
 }
 
-func (s *Step) await(ctx context.Context, k kubectl.Command) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func (s *Step) pollUntilMet(ctx context.Context, k kubectl.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, istiodTimeout)
 	defer cancel()
 	last := ""
 	for {
 		b, err := k.Run(ctx, "", s.Args...)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q", patience, k.Line(s.Args...), last)
+			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q", istiodTimeout, k.CommandLine(s.Args...), last)
 		case err != nil:
 			return err
 		}
-		if last = string(b); s.Until.met(last) {
+		if last = string(b); s.Until.isMet(last) {
 			return nil
 		}
 		select {
@@ -128,15 +132,17 @@ func (s *Step) await(ctx context.Context, k kubectl.Command) error {
 }
 
 // relabel changes labels of an object at once. nil takes one away.
-func relabel(o *object, labels fields) Step { return mark("label", "labels", o, labels) }
-
-// annotate does the same with annotations.
-func annotate(o *object, annotations fields) Step {
-	return mark("annotate", "annotations", o, annotations)
+func labelStep(o *kubeObject, labels jsonObject) Step {
+	return metadataStep("label", "labels", o, labels)
 }
 
-func mark(verb, field string, o *object, values fields) Step {
-	args := []string{verb, typeOf(o), o.Metadata.Name}
+// annotate does the same with annotations.
+func annotateStep(o *kubeObject, annotations jsonObject) Step {
+	return metadataStep("annotate", "annotations", o, annotations)
+}
+
+func metadataStep(verb, field string, o *kubeObject, values jsonObject) Step {
+	args := []string{verb, kubectlResourceType(o), o.Metadata.Name}
 	if o.Kind != "Namespace" {
 		args = append(args, "-n", o.Metadata.Namespace)
 	}
@@ -148,20 +154,20 @@ func mark(verb, field string, o *object, values fields) Step {
 			args = append(args, fmt.Sprintf("%s=%v", name, values[name]))
 		}
 	}
-	return Step{Args: args, change: &change{o.Kind, o.Metadata.Namespace, o.Metadata.Name, fields{"metadata": fields{field: values}}}}
+	return Step{Args: args, change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, jsonObject{"metadata": jsonObject{field: values}}}}
 }
 
 // patched changes more of an object.
-func patched(o *object, patch fields) Step {
+func patchStep(o *kubeObject, patch jsonObject) Step {
 	b, _ := json.Marshal(patch) // texts alone
 	return Step{
-		Args:   []string{"patch", typeOf(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge", "-p", string(b)},
-		change: &change{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
+		Args:   []string{"patch", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "--type", "merge", "-p", string(b)},
+		change: &objectChange{o.Kind, o.Metadata.Namespace, o.Metadata.Name, patch},
 	}
 }
 
 // typeOf is what kubectl calls a kind, without doubt which one is meant.
-func typeOf(o *object) string {
+func kubectlResourceType(o *kubeObject) string {
 	group, _, ok := strings.Cut(o.APIVersion, "/")
 	kind := strings.ToLower(o.Kind)
 	if !ok || group == "apps" || group == "batch" {
@@ -171,15 +177,15 @@ func typeOf(o *object) string {
 }
 
 // programmed waits until istiod has made a waypoint: whoever is sent to one that is not there goes around it, to the pods.
-func programmed(p place) Step {
-	return Step{Args: []string{"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name, "--timeout=" + patience.String()}}
+func awaitProgrammedStep(p waypointRef) Step {
+	return Step{Args: []string{"wait", "-n", p.namespace, "--for=condition=Programmed", "gateway.gateway.networking.k8s.io/" + p.name, "--timeout=" + istiodTimeout.String()}}
 }
 
 // bound waits until istiod has followed the labels of a Service: to a waypoint, or away from one.
-func bound(o *object, to place, leaves bool) Step {
+func awaitBindingStep(o *kubeObject, to waypointRef, unbound bool) Step {
 	return Step{
-		Args: []string{"get", typeOf(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o", `jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`},
+		Args: []string{"get", kubectlResourceType(o), o.Metadata.Name, "-n", o.Metadata.Namespace, "-o", `jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.`},
 		// istiod says "Successfully attached to waypoint shop/cart", perhaps with ". " and more behind it.
-		Until: &Until{Has: "attached to waypoint " + to.String() + ".", Not: leaves},
+		Until: &OutputCondition{Substring: "attached to waypoint " + to.String() + ".", Absent: unbound},
 	}
 }

@@ -7,104 +7,104 @@ import (
 
 // traffic makes the steps that send a share of a Service's connections through a waypoint: all with 100, none with 0, from wherever it is. The rest goes where
 // it went before. Both waypoints have to be there, which is asked before any label changes, and istiod has to have followed in the end.
-func (f *Found) traffic(s *object, to place, percent int) (steps, after []Step, err error) {
-	own, named := led(s, useWaypoint, useNamespace)
-	canary, shared := led(s, useCanary, canaryNamespace)
+func (f *NamespaceState) serviceTrafficSteps(s *kubeObject, to waypointRef, percent int) (steps, after []Step, err error) {
+	own, named := labeledWaypoint(s, useWaypointLabel, waypointNamespaceLabel)
+	canary, shared := labeledWaypoint(s, canaryLabel, canaryNamespaceLabel)
 	if shared && canary != to && percent > 0 {
 		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
-			"0%% --name %s\"", show(s), canary, canary.name)
+			"0%% --name %s\"", describeObject(s), canary, canary.name)
 	}
-	labels := fields{}
+	labels := jsonObject{}
 	if shared && canary == to {
-		labels[useCanary] = nil
+		labels[canaryLabel] = nil
 	}
-	rest := f.restOf(s, to) // where it goes, or went before it went to the new one
+	rest := f.fallbackWaypoint(s, to) // where it goes, or went before it went to the new one
 	switch {
 	case percent == 100:
 		if own != to {
-			labels[useWaypoint] = to.name
+			labels[useWaypointLabel] = to.name
 		}
-		if _, kept := s.Metadata.Annotations[before]; named && own != to && !kept {
-			steps = append(steps, annotate(s, fields{before: s.Metadata.Labels[useWaypoint]}))
+		if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; named && own != to && !kept {
+			steps = append(steps, annotateStep(s, jsonObject{previousWaypointAnnotation: s.Metadata.Labels[useWaypointLabel]}))
 		}
-	case percent > 0 && rest == (place{}):
-		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%", show(s))
+	case percent > 0 && rest == (waypointRef{}):
+		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%", describeObject(s))
 	case percent > 0:
-		steps = append(steps, annotate(s, fields{canaryWeight: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
-		if labels[useCanary] = to.name; canary == to {
-			delete(labels, useCanary)
+		steps = append(steps, annotateStep(s, jsonObject{canaryWeightAnnotation: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
+		if labels[canaryLabel] = to.name; canary == to {
+			delete(labels, canaryLabel)
 		}
-		if _, there := s.Metadata.Labels[canaryNamespace]; there {
-			labels[canaryNamespace] = nil
+		if _, exists := s.Metadata.Labels[canaryNamespaceLabel]; exists {
+			labels[canaryNamespaceLabel] = nil
 		}
 		fallthrough
 	default:
 		if own == to {
-			labels[useWaypoint] = back(s)
+			labels[useWaypointLabel] = previousWaypointLabel(s)
 		}
 	}
 	if len(labels) == 0 && percent == 0 {
 		return nil, nil, nil // nothing goes there
 	}
 	if len(labels) > 0 {
-		if rest != (place{}) && percent < 100 {
-			steps = append([]Step{programmed(rest)}, steps...)
+		if rest != (waypointRef{}) && percent < 100 {
+			steps = append([]Step{awaitProgrammedStep(rest)}, steps...)
 		}
-		steps = append(steps, relabel(s, labels))
+		steps = append(steps, labelStep(s, labels))
 	}
-	after = f.followed(s, to, rest, percent)
+	after = f.awaitShiftSteps(s, to, rest, percent)
 	if shared && canary == to && percent%100 == 0 {
-		after = append(after, annotate(s, fields{canaryWeight: nil}))
+		after = append(after, annotateStep(s, jsonObject{canaryWeightAnnotation: nil}))
 	}
-	if _, kept := s.Metadata.Annotations[before]; kept && percent < 100 {
-		after = append(after, annotate(s, fields{before: nil}))
+	if _, kept := s.Metadata.Annotations[previousWaypointAnnotation]; kept && percent < 100 {
+		after = append(after, annotateStep(s, jsonObject{previousWaypointAnnotation: nil}))
 	}
 	return steps, after, nil
 }
 
 // followed waits until istiod says that a Service goes where it was sent.
-func (f *Found) followed(s *object, to, rest place, percent int) []Step {
+func (f *NamespaceState) awaitShiftSteps(s *kubeObject, to, rest waypointRef, percent int) []Step {
 	switch {
 	case percent == 100:
-		return []Step{bound(s, to, false)}
-	case rest == (place{}):
-		return []Step{bound(s, to, true)}
+		return []Step{awaitBindingStep(s, to, false)}
+	case rest == (waypointRef{}):
+		return []Step{awaitBindingStep(s, to, true)}
 	case percent == 0:
-		return []Step{bound(s, rest, false)}
+		return []Step{awaitBindingStep(s, rest, false)}
 	}
-	refused := bound(s, rest, false)
-	refused.Until = &Until{Has: canaryRefused, Not: true}
-	return []Step{bound(s, rest, false), refused}
+	canaryAccepted := awaitBindingStep(s, rest, false)
+	canaryAccepted.Until = &OutputCondition{Substring: canaryRejectedMessage, Absent: true}
+	return []Step{awaitBindingStep(s, rest, false), canaryAccepted}
 }
 
 // canaryRefused is what istiod says of a Service whose second waypoint it does not take.
-const canaryRefused = "Canary waypoint not attached"
+const canaryRejectedMessage = "Canary waypoint not attached"
 
 // restOf is the waypoint of a Service but for the one that is tried.
-func (f *Found) restOf(s *object, tried place) place {
+func (f *NamespaceState) fallbackWaypoint(s *kubeObject, tried waypointRef) waypointRef {
 	now := f.waypointOf(s)
 	if now != tried {
 		return now
 	}
-	switch old, kept := s.Metadata.Annotations[before]; {
+	switch old, kept := s.Metadata.Annotations[previousWaypointAnnotation]; {
 	case old == "none":
-		return place{}
+		return waypointRef{}
 	case kept:
-		return place{s.Metadata.Namespace, old}
+		return waypointRef{s.Metadata.Namespace, old}
 	}
-	if p := f.inherited(); p != tried {
+	if p := f.namespaceWaypoint(); p != tried {
 		return p
 	}
-	return place{}
+	return waypointRef{}
 }
 
 // back is the label that an object had before it was sent to another waypoint; nil if it had none.
-func back(o *object) any {
-	if old, kept := o.Metadata.Annotations[before]; kept {
+func previousWaypointLabel(o *kubeObject) any {
+	if old, kept := o.Metadata.Annotations[previousWaypointAnnotation]; kept {
 		return old
 	}
 	return nil
 }
 
 // show names an object in a sentence.
-func show(o *object) string { return o.Kind + " " + o.Metadata.Name }
+func describeObject(o *kubeObject) string { return o.Kind + " " + o.Metadata.Name }

@@ -16,12 +16,12 @@ func (w *Window) Table(rows int) string {
 	for i := range w.Routes {
 		requests, errors, denied = requests+w.Routes[i].Requests, errors+w.Routes[i].Errors, denied+w.Routes[i].Denied
 	}
-	share := 0.0
+	fraction := 0.0
 	if requests > denied {
-		share = float64(errors) / float64(requests-denied)
+		fraction = float64(errors) / float64(requests-denied)
 	}
-	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", pod(w.Node), w.At.Format(time.TimeOnly),
-		rate(w.perSecond(requests)), percent(share), rate(w.perSecond(denied)))
+	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", podFromNodeID(w.Node), w.At.Format(time.TimeOnly),
+		formatRate(w.perSecond(requests)), formatPercent(fraction), formatRate(w.perSecond(denied)))
 	if w.Replicas != nil {
 		fmt.Fprintf(&b, "  %s", w.Replicas)
 	}
@@ -38,7 +38,7 @@ func (w *Window) Table(rows int) string {
 			line("", "", "", "", "", fmt.Sprintf("… and %d more", len(w.Routes)-rows))
 			break
 		}
-		line(rate(r.Rate), percent(r.ErrorShare), rate(r.DeniedRate), millis(r.P50), millis(r.P99), route(&r))
+		line(formatRate(r.Rate), formatPercent(r.ErrorRatio), formatRate(r.DeniedRate), formatMillis(r.P50), formatMillis(r.P99), formatRoute(&r))
 	}
 	if len(w.Routes) == 0 {
 		line("-", "-", "-", "-", "-", "no requests")
@@ -53,7 +53,7 @@ func (w *Window) Table(rows int) string {
 			line("", "", fmt.Sprintf("… and %d more", len(w.Policies)-rows))
 			break
 		}
-		line(rate(p.Rate), strconv.FormatUint(p.Decisions, 10), policy(&p))
+		line(formatRate(p.Rate), strconv.FormatUint(p.Decisions, 10), formatPolicy(&p))
 	}
 	if len(w.Policies) == 0 {
 		line("-", "-", "no policies")
@@ -72,13 +72,13 @@ func (w *Window) Table(rows int) string {
 			break
 		}
 		f := &w.Failures[i]
-		line(rate(f.Rate), strconv.FormatUint(f.Count.Count, 10), f.Cause.String()+": "+f.Reason)
+		line(formatRate(f.Rate), strconv.FormatUint(f.FailureCount.Count, 10), f.Cause.String()+": "+f.Reason)
 	}
 	_ = t.Flush() // to memory
 	return b.String()
 }
 
-func route(r *Route) string {
+func formatRoute(r *RouteStats) string {
 	s := r.Service
 	if r.Port != 0 {
 		s += ":" + strconv.Itoa(int(r.Port))
@@ -89,7 +89,7 @@ func route(r *Route) string {
 	return s + " " + r.Route
 }
 
-func policy(p *Policy) string {
+func formatPolicy(p *PolicyStats) string {
 	s := p.Result + " by " + p.Action + " " + p.Policy
 	if p.Policy == "none" {
 		s = p.Result + ": no " + p.Action + " policy matched"
@@ -101,14 +101,14 @@ func policy(p *Policy) string {
 }
 
 // pod is the pod out of a node ID, waypoint~10.0.0.1~name.namespace~….
-func pod(node string) string {
+func podFromNodeID(node string) string {
 	if parts := strings.Split(node, "~"); len(parts) == 4 {
 		return parts[2]
 	}
 	return node
 }
 
-func rate(v float64) string {
+func formatRate(v float64) string {
 	switch {
 	case v == 0:
 		return "0"
@@ -118,14 +118,14 @@ func rate(v float64) string {
 	return strconv.FormatFloat(v, 'f', 0, 64)
 }
 
-func percent(share float64) string {
-	if share == 0 {
+func formatPercent(fraction float64) string {
+	if fraction == 0 {
 		return "0 %"
 	}
-	return strconv.FormatFloat(100*share, 'f', 1, 64) + " %"
+	return strconv.FormatFloat(100*fraction, 'f', 1, 64) + " %"
 }
 
-func millis(v float64) string {
+func formatMillis(v float64) string {
 	switch {
 	case v < 0:
 		return "-"

@@ -16,16 +16,16 @@ type Window struct {
 	Node string    `json:"node"`
 	At   time.Time `json:"at"`
 	// Seconds is how long the window is.
-	Seconds  float64   `json:"seconds"`
-	Routes   []Route   `json:"routes"`
-	Policies []Policy  `json:"policies"`
-	Failures []Failure `json:"failures"`
+	Seconds  float64        `json:"seconds"`
+	Routes   []RouteStats   `json:"routes"`
+	Policies []PolicyStats  `json:"policies"`
+	Failures []FailureStats `json:"failures"`
 	// Replicas is set if the window merges the replicas of a waypoint.
-	Replicas *admin.Coverage `json:"replicas,omitempty"`
+	Replicas *admin.ReplicaCoverage `json:"replicas,omitempty"`
 }
 
 // Route is one route in a window: those with the most requests come first.
-type Route struct {
+type RouteStats struct {
 	metrics.RouteKey
 	Requests uint64 `json:"requests"`
 	Errors   uint64 `json:"errors"`
@@ -33,7 +33,7 @@ type Route struct {
 	// Rates are per second.
 	Rate       float64 `json:"requests_per_second"`
 	DeniedRate float64 `json:"denied_per_second"`
-	ErrorShare float64 `json:"error_share"` // of those that were not denied
+	ErrorRatio float64 `json:"error_share"` // of those that were not denied
 	// P50 and P99 are quantiles of the durations of what was not denied, in milliseconds, too high by an eighth at most; -1: there
 	// was nothing.
 	P50 float64 `json:"p50_ms"`
@@ -41,22 +41,22 @@ type Route struct {
 }
 
 // Policy is one policy in a window: those that denied most come first.
-type Policy struct {
-	admin.TopPolicy         // Decisions are those since the start
-	InWindow        uint64  `json:"in_window"`
-	Rate            float64 `json:"per_second"`
+type PolicyStats struct {
+	admin.PolicyDecisionCount         // Decisions are those since the start
+	InWindow                  uint64  `json:"in_window"`
+	Rate                      float64 `json:"per_second"`
 }
 
 // Failure is one way in which requests fail: those that came most often in the window come first, then the latest.
-type Failure struct {
-	diagnosis.Count         // since the start
-	InWindow        uint64  `json:"in_window"`
-	Rate            float64 `json:"per_second"`
+type FailureStats struct {
+	diagnosis.FailureCount         // since the start
+	InWindow               uint64  `json:"in_window"`
+	Rate                   float64 `json:"per_second"`
 }
 
 // Between makes the window from one look to a later one. What the later one has less of was counted anew in between.
-func Between(from, to *admin.Top) Window {
-	w := Window{Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []Route{}, Policies: []Policy{}}
+func NewWindow(from, to *admin.TopSnapshot) Window {
+	w := Window{Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []RouteStats{}, Policies: []PolicyStats{}}
 	w.Replicas = to.Replicas
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.Since.Equal(to.Since) {
@@ -65,49 +65,51 @@ func Between(from, to *admin.Top) Window {
 		}
 	}
 	for i := range to.Routes {
-		now, then := &to.Routes[i], before[to.Routes[i].RouteKey]
-		if then == nil {
-			then = &metrics.RouteCounts{}
+		now, earlier := &to.Routes[i], before[to.Routes[i].RouteKey]
+		if earlier == nil {
+			earlier = &metrics.RouteCounts{}
 		}
-		r := Route{RouteKey: now.RouteKey, Requests: now.Requests - then.Requests, Errors: now.Errors - then.Errors, Denied: now.Denied - then.Denied}
+		r := RouteStats{RouteKey: now.RouteKey, Requests: now.Requests - earlier.Requests, Errors: now.Errors - earlier.Errors, Denied: now.Denied - earlier.Denied}
 		if r.Requests == 0 {
 			continue
 		}
 		r.Rate, r.DeniedRate = w.perSecond(r.Requests), w.perSecond(r.Denied)
 		if passed := r.Requests - r.Denied; passed > 0 {
-			r.ErrorShare = float64(r.Errors) / float64(passed)
+			r.ErrorRatio = float64(r.Errors) / float64(passed)
 		}
-		took := less(now.Durations, then.Durations)
-		r.P50, r.P99 = quantile(took, 0.5), quantile(took, 0.99)
+		durations := subtractCounts(now.Durations, earlier.Durations)
+		r.P50, r.P99 = quantile(durations, 0.5), quantile(durations, 0.99)
 		w.Routes = append(w.Routes, r)
 	}
-	slices.SortStableFunc(w.Routes, func(a, b Route) int { return cmp.Compare(b.Requests, a.Requests) })
-	w.policies(from, to)
-	w.failures(from, to)
+	slices.SortStableFunc(w.Routes, func(a, b RouteStats) int { return cmp.Compare(b.Requests, a.Requests) })
+	w.setPolicies(from, to)
+	w.setFailures(from, to)
 	return w
 }
 
-func (w *Window) failures(from, to *admin.Top) {
+func (w *Window) setFailures(from, to *admin.TopSnapshot) {
 	type kind struct{ cause, cluster, service, route, id string }
-	of := func(f *diagnosis.Count) kind { return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.ID} }
+	of := func(f *diagnosis.FailureCount) kind {
+		return kind{f.Cause.String(), f.Cluster, f.Service, f.Route, f.ID}
+	}
 	before := map[kind]uint64{}
 	for i := range from.Failures {
 		before[of(&from.Failures[i])] += from.Failures[i].Count
 	}
-	w.Failures = []Failure{}
+	w.Failures = []FailureStats{}
 	for i := range to.Failures {
-		f := Failure{Count: to.Failures[i], InWindow: to.Failures[i].Count}
-		if then := before[of(&f.Count)]; then <= f.InWindow {
-			f.InWindow -= then
+		f := FailureStats{FailureCount: to.Failures[i], InWindow: to.Failures[i].Count}
+		if earlier := before[of(&f.FailureCount)]; earlier <= f.InWindow {
+			f.InWindow -= earlier
 		}
 		f.Rate = w.perSecond(f.InWindow)
 		w.Failures = append(w.Failures, f)
 	}
-	slices.SortStableFunc(w.Failures, func(a, b Failure) int { return cmp.Compare(b.InWindow, a.InWindow) })
+	slices.SortStableFunc(w.Failures, func(a, b FailureStats) int { return cmp.Compare(b.InWindow, a.InWindow) })
 }
 
-func (w *Window) policies(from, to *admin.Top) {
-	before := map[admin.TopPolicy]uint64{}
+func (w *Window) setPolicies(from, to *admin.TopSnapshot) {
+	before := map[admin.PolicyDecisionCount]uint64{}
 	for _, p := range from.Policies {
 		n := p.Decisions
 		p.Decisions = 0
@@ -116,20 +118,20 @@ func (w *Window) policies(from, to *admin.Top) {
 	for _, p := range to.Policies {
 		k := p
 		k.Decisions = 0
-		x := Policy{TopPolicy: p, InWindow: p.Decisions}
-		if then := before[k]; then <= p.Decisions {
-			x.InWindow -= then
+		x := PolicyStats{PolicyDecisionCount: p, InWindow: p.Decisions}
+		if earlier := before[k]; earlier <= p.Decisions {
+			x.InWindow -= earlier
 		}
 		x.Rate = w.perSecond(x.InWindow)
 		w.Policies = append(w.Policies, x)
 	}
-	denied := func(p *Policy) int {
+	denied := func(p *PolicyStats) int {
 		if p.Result == "denied" {
 			return 0
 		}
 		return 1
 	}
-	slices.SortStableFunc(w.Policies, func(a, b Policy) int {
+	slices.SortStableFunc(w.Policies, func(a, b PolicyStats) int {
 		return cmp.Or(cmp.Compare(denied(&a), denied(&b)), cmp.Compare(b.InWindow, a.InWindow), cmp.Compare(b.Decisions, a.Decisions))
 	})
 }
@@ -137,9 +139,9 @@ func (w *Window) policies(from, to *admin.Top) {
 func (w *Window) perSecond(n uint64) float64 { return float64(n) / max(w.Seconds, 0.001) }
 
 // less takes the earlier counts off the later ones; both are in the order of their bounds.
-func less(now, then []metrics.DurationCount) []metrics.DurationCount {
+func subtractCounts(now, earlier []metrics.DurationCount) []metrics.DurationCount {
 	out := slices.Clone(now)
-	for _, t := range then {
+	for _, t := range earlier {
 		if i, ok := slices.BinarySearchFunc(out, t.Micros, func(d metrics.DurationCount, us uint64) int { return cmp.Compare(d.Micros, us) }); ok {
 			out[i].Count -= t.Count
 		}
@@ -148,8 +150,8 @@ func less(now, then []metrics.DurationCount) []metrics.DurationCount {
 }
 
 // quantile is the bound below which that share of the counts is, in milliseconds.
-func quantile(counts []metrics.DurationCount, share float64) float64 {
-	var all, so uint64
+func quantile(counts []metrics.DurationCount, fraction float64) float64 {
+	var all, cumulative uint64
 	for _, c := range counts {
 		all += c.Count
 	}
@@ -157,7 +159,7 @@ func quantile(counts []metrics.DurationCount, share float64) float64 {
 		return -1
 	}
 	for _, c := range counts {
-		if so += c.Count; float64(so) >= share*float64(all) {
+		if cumulative += c.Count; float64(cumulative) >= fraction*float64(all) {
 			return float64(c.Micros) / 1000
 		}
 	}

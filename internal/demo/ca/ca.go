@@ -29,10 +29,10 @@ import (
 
 // Lifetimes: a workload's is Istio's default; the root outlives any demo.
 const (
-	leafLife = 24 * time.Hour
-	rootLife = 30 * 24 * time.Hour
+	leafLifetime = 24 * time.Hour
+	rootLifetime = 30 * 24 * time.Hour
 	// backdate is what istiod allows for clocks that disagree.
-	backdate = 2 * time.Minute
+	clockSkew = 2 * time.Minute
 )
 
 // CA issues certificates. It is safe for concurrent use.
@@ -55,8 +55,8 @@ func New() (*CA, error) {
 		return nil, err
 	}
 	tmpl := &x509.Certificate{
-		SerialNumber: serial(), Subject: pkix.Name{Organization: []string{"gowaypoint demo"}},
-		NotBefore: time.Now().Add(-backdate), NotAfter: time.Now().Add(rootLife),
+		SerialNumber: randomSerial(), Subject: pkix.Name{Organization: []string{"gowaypoint demo"}},
+		NotBefore: time.Now().Add(-clockSkew), NotAfter: time.Now().Add(rootLifetime),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
@@ -79,7 +79,7 @@ func (c *CA) RootPEM() []byte { return c.rootPEM }
 func (c *CA) Pool() *x509.CertPool { return c.pool }
 
 // Token makes a bearer token for an identity, in place of a Kubernetes service account token.
-func (c *CA) Token(identity string) string {
+func (c *CA) NewToken(identity string) string {
 	b := make([]byte, 16)
 	_, _ = rand.Read(b) // crypto/rand does not fail
 	token := hex.EncodeToString(b)
@@ -120,9 +120,9 @@ func (c *CA) CreateCertificate(ctx context.Context, req *securityv1.IstioCertifi
 	if err != nil {
 		return nil, status.Errorf(codes.InvalidArgument, "csr: %v", err)
 	}
-	life := min(leafLife, time.Duration(req.GetValidityDuration())*time.Second)
+	life := min(leafLifetime, time.Duration(req.GetValidityDuration())*time.Second)
 	if life <= 0 {
-		life = leafLife
+		life = leafLifetime
 	}
 	der, err := c.sign(&x509.Certificate{NotAfter: time.Now().Add(life)}, id, csr.PublicKey)
 	if err != nil {
@@ -133,12 +133,12 @@ func (c *CA) CreateCertificate(ctx context.Context, req *securityv1.IstioCertifi
 
 // Issue makes a key and a certificate for a SPIFFE identity.
 func (c *CA) Issue(identity string) (tls.Certificate, error) {
-	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(leafLife)}, identity)
+	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(leafLifetime)}, identity)
 }
 
 // IssueServer makes a certificate for a host name and 127.0.0.1, as istiod has for its own name.
 func (c *CA) IssueServer(host string) (tls.Certificate, error) {
-	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(rootLife), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}, "")
+	return c.issue(&x509.Certificate{NotAfter: time.Now().Add(rootLifetime), DNSNames: []string{host}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}, "")
 }
 
 func (c *CA) issue(tmpl *x509.Certificate, identity string) (tls.Certificate, error) {
@@ -155,8 +155,8 @@ func (c *CA) issue(tmpl *x509.Certificate, identity string) (tls.Certificate, er
 }
 
 func (c *CA) sign(tmpl *x509.Certificate, identity string, key any) ([]byte, error) {
-	tmpl.SerialNumber = serial()
-	tmpl.NotBefore = time.Now().Add(-backdate)
+	tmpl.SerialNumber = randomSerial()
+	tmpl.NotBefore = time.Now().Add(-clockSkew)
 	tmpl.KeyUsage = x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment
 	tmpl.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	tmpl.BasicConstraintsValid = true
@@ -170,7 +170,7 @@ func (c *CA) sign(tmpl *x509.Certificate, identity string, key any) ([]byte, err
 	return x509.CreateCertificate(rand.Reader, tmpl, c.cert, key, c.key)
 }
 
-func serial() *big.Int {
+func randomSerial() *big.Int {
 	b := make([]byte, 16)
 	_, _ = rand.Read(b) // crypto/rand does not fail
 	b[0] &= 0x7f        // positive

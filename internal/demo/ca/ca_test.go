@@ -18,11 +18,11 @@ import (
 )
 
 const (
-	waypoint = "spiffe://cluster.local/ns/default/sa/waypoint"
-	other    = "spiffe://cluster.local/ns/other/sa/admin"
+	waypointIdentity = "spiffe://cluster.local/ns/default/sa/waypoint"
+	otherIdentity    = "spiffe://cluster.local/ns/other/sa/admin"
 )
 
-func request(t *testing.T, identity string) *securityv1.IstioCertificateRequest {
+func newCSRRequest(t *testing.T, identity string) *securityv1.IstioCertificateRequest {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -46,12 +46,12 @@ func withToken(token string) context.Context {
 }
 
 // The token decides who one is, not the request.
-func TestIdentityIsTheToken(t *testing.T) {
+func TestCertificateIdentityComesFromToken(t *testing.T) {
 	c, err := New()
 	if err != nil {
 		t.Fatal(err)
 	}
-	resp, err := c.CreateCertificate(withToken(c.Token(waypoint)), request(t, other))
+	resp, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)), newCSRRequest(t, otherIdentity))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,8 +63,8 @@ func TestIdentityIsTheToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != waypoint {
-		t.Errorf("issued to %v, want %s", leaf.URIs, waypoint)
+	if len(leaf.URIs) != 1 || leaf.URIs[0].String() != waypointIdentity {
+		t.Errorf("issued to %v, want %s", leaf.URIs, waypointIdentity)
 	}
 	if left := time.Until(leaf.NotAfter); left > time.Hour || left < 59*time.Minute {
 		t.Errorf("valid for %s, asked for 1h", left)
@@ -74,12 +74,12 @@ func TestIdentityIsTheToken(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestCreateCertificateRejectsBadRequests(t *testing.T) {
 	c, err := New()
 	if err != nil {
 		t.Fatal(err)
 	}
-	good := request(t, waypoint)
+	good := newCSRRequest(t, waypointIdentity)
 	if _, err := c.CreateCertificate(context.Background(), good); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("no token: %v", err)
 	}
@@ -89,7 +89,7 @@ func TestRefusals(t *testing.T) {
 	block, _ := pem.Decode([]byte(good.GetCsr()))
 	block.Bytes[len(block.Bytes)-1] ^= 1 // the signature
 	bad := &securityv1.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(block))}
-	if _, err := c.CreateCertificate(withToken(c.Token(waypoint)), bad); status.Code(err) != codes.InvalidArgument {
+	if _, err := c.CreateCertificate(withToken(c.NewToken(waypointIdentity)), bad); status.Code(err) != codes.InvalidArgument {
 		t.Errorf("a key that the sender does not have: %v", err)
 	}
 }

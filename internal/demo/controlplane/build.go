@@ -26,7 +26,7 @@ type Options struct {
 	// JWKS are the keys of all issuers of tokens.
 	JWKS string
 	// Istio is the release whose policy filters are made; the zero value is the newest that is known.
-	Istio istio.Version
+	IstioVersion istio.Version
 }
 
 // Resources are by type URL and name.
@@ -45,32 +45,32 @@ func (r Resources) Names(typeURL string) []string { return slices.Sorted(maps.Ke
 // builder keeps the first error, so that building reads as a description.
 type builder struct {
 	mesh *manifests.Mesh
-	o    Options
+	opts Options
 	err  error
 }
 
 // Build makes the resources of a mesh. An error names the object in the manifests.
 func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
-	b := &builder{mesh: mesh, o: o}
+	b := &builder{mesh: mesh, opts: o}
 	out := Resources{}
 	for _, l := range []*listenerv3.Listener{
-		b.connectTerminate(), b.mainInternal(), b.connectOriginate(), b.innerConnectOriginate(), b.outerConnectOriginate(),
+		b.connectTerminateListener(), b.mainInternalListener(), b.connectOriginateListener(), b.innerOriginateListener(), b.outerOriginateListener(),
 	} {
 		out.add(xdsclient.TypeListener, l.GetName(), l)
 	}
 	clusters := b.fixedClusters()
 	if o.Collector != "" {
-		clusters = append(clusters, b.collector())
+		clusters = append(clusters, b.collectorCluster())
 	}
 	add := func(s *manifests.Service, p *manifests.Port, kind, subset string, pods []*manifests.Pod) {
-		c := b.inboundVIP(s, p, path.Join(kind, subset))
+		c := b.inboundVIPCluster(s, p, path.Join(kind, subset))
 		b.applyTrafficPolicy(c, mesh.TrafficPolicy(s, p.Number, subset))
 		clusters = append(clusters, c)
-		out.add(xdsclient.TypeEndpoint, c.GetName(), b.endpoints(c.GetName(), pods, p))
+		out.add(xdsclient.TypeEndpoint, c.GetName(), b.loadAssignment(c.GetName(), pods, p))
 	}
 	for _, s := range upstreamServices(mesh) {
 		for i := range s.Ports {
-			for _, kind := range kinds(&s.Ports[i]) {
+			for _, kind := range chainKinds(&s.Ports[i]) {
 				add(s, &s.Ports[i], kind, "", mesh.Endpoints(s))
 				for _, subset := range mesh.Subsets(s) {
 					add(s, &s.Ports[i], kind, subset.GetName(), manifests.SelectPods(mesh.Endpoints(s), subset.GetLabels()))
@@ -82,7 +82,7 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 		out.add(xdsclient.TypeCluster, c.GetName(), c)
 	}
 	for _, p := range mesh.Pods {
-		out.add(xdsclient.TypeWorkload, workloadUID(p), workload(p))
+		out.add(xdsclient.TypeWorkload, workloadUID(p), workloadResource(p))
 	}
 	return out, b.err
 }
@@ -104,7 +104,7 @@ func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
 }
 
 // kinds says whether a port is served as HTTP, as TCP, or as either.
-func kinds(p *manifests.Port) []string {
+func chainKinds(p *manifests.Port) []string {
 	switch p.Protocol {
 	case manifests.HTTP, manifests.HTTP2:
 		return []string{"http"}
@@ -120,10 +120,10 @@ func chainName(s *manifests.Service, port uint16, kind string) string {
 }
 
 // target is what is protected: a service, or (nil) traffic to workloads.
-func (b *builder) target(s *manifests.Service, tcp bool) istio.Target {
+func (b *builder) policyTarget(s *manifests.Service, tcp bool) istio.Target {
 	t := istio.Target{
 		Gateway: istio.Object{Namespace: b.mesh.Waypoint.Namespace, Name: b.mesh.Waypoint.Name}, TCP: tcp,
-		Version: b.o.Istio,
+		Version: b.opts.IstioVersion,
 	}
 	if s != nil {
 		t.Objects = []istio.Object{{Kind: "Service", Namespace: s.Namespace, Name: s.Name}}
@@ -132,16 +132,16 @@ func (b *builder) target(s *manifests.Service, tcp bool) istio.Target {
 }
 
 // authentication is the filter that looks at tokens; none if no RequestAuthentication is for the target.
-func (b *builder) authentication(s *manifests.Service) []*hcmv3.HttpFilter {
+func (b *builder) jwtFilters(s *manifests.Service) []*hcmv3.HttpFilter {
 	var objects []istio.RequestAuthentication
 	for _, a := range b.mesh.Authentications {
 		a.Spec = proto.CloneOf(a.Spec)
 		for _, r := range a.Spec.GetJwtRules() {
-			r.Jwks, r.JwksUri = b.o.JWKS, ""
+			r.Jwks, r.JwksUri = b.opts.JWKS, ""
 		}
 		objects = append(objects, a)
 	}
-	a, err := istio.Authenticate(objects, b.target(s, false))
+	a, err := istio.Authenticate(objects, b.policyTarget(s, false))
 	if err != nil {
 		b.fail(err)
 		return nil
@@ -153,8 +153,8 @@ func (b *builder) authentication(s *manifests.Service) []*hcmv3.HttpFilter {
 }
 
 // rules compiles the policies for a target.
-func (b *builder) rules(s *manifests.Service, tcp bool) *istio.Rules {
-	rules, err := istio.Compile(b.mesh.Policies, b.target(s, tcp))
+func (b *builder) compilePolicies(s *manifests.Service, tcp bool) *istio.Rules {
+	rules, err := istio.Compile(b.mesh.Policies, b.policyTarget(s, tcp))
 	if err != nil {
 		b.fail(err)
 		return &istio.Rules{}
@@ -169,7 +169,7 @@ func (b *builder) fail(err error) {
 }
 
 // any packs a message, with its maps in one order, so that equal configuration is equal bytes.
-func (b *builder) any(m proto.Message) *anypb.Any {
+func (b *builder) marshalAny(m proto.Message) *anypb.Any {
 	a := &anypb.Any{}
 	if err := anypb.MarshalFrom(a, m, proto.MarshalOptions{Deterministic: true}); err != nil {
 		b.fail(err)

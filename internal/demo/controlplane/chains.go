@@ -34,50 +34,50 @@ import (
 // httpChain serves a port of a service as HTTP.
 func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := chainName(s, p.Number, "http")
-	m := b.httpManager(p.Number, b.serviceRoutes(name, s, p),
-		slices.Concat(b.plugins(s, "AUTHN"), b.authentication(s), b.plugins(s, "AUTHZ"), b.rules(s, false).HTTPFilters()), b.plugins(s, "STATS", ""))
+	m := b.httpConnectionManager(p.Number, b.serviceRoutes(name, s, p),
+		slices.Concat(b.pluginFilters(s, "AUTHN"), b.jwtFilters(s), b.pluginFilters(s, "AUTHZ"), b.compilePolicies(s, false).HTTPFilters()), b.pluginFilters(s, "STATS", ""))
 	if p.Protocol == manifests.HTTP2 {
 		m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{}
 	}
-	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcm(m)}}
+	return &listenerv3.FilterChain{Name: name, Filters: []*listenerv3.Filter{b.hcmFilter(m)}}
 }
 
 // directHTTP and directTCP serve traffic to workloads rather than to a service. Only the waypoint's own policies hold there.
-func (b *builder) directHTTP() *listenerv3.FilterChain {
-	m := b.httpManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
-		slices.Concat(b.authentication(nil), b.rules(nil, false).HTTPFilters()), nil)
-	return &listenerv3.FilterChain{Name: "direct-http", Filters: []*listenerv3.Filter{b.connectAuthority(), b.hcm(m)}}
+func (b *builder) directHTTPChain() *listenerv3.FilterChain {
+	m := b.httpConnectionManager(0, b.routeConfig("encap", 0, []*routev3.Route{b.defaultRoute("encap", "", 0)}, true),
+		slices.Concat(b.jwtFilters(nil), b.compilePolicies(nil, false).HTTPFilters()), nil)
+	return &listenerv3.FilterChain{Name: "direct-http", Filters: []*listenerv3.Filter{b.connectAuthorityFilter(), b.hcmFilter(m)}}
 }
 
-func (b *builder) directTCP() *listenerv3.FilterChain {
-	return &listenerv3.FilterChain{Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthority()}, b.tcpFilters("encap", b.rules(nil, true))...)}
+func (b *builder) directTCPChain() *listenerv3.FilterChain {
+	return &listenerv3.FilterChain{Name: "direct-tcp", Filters: append([]*listenerv3.Filter{b.connectAuthorityFilter()}, b.tcpFilters("encap", b.compilePolicies(nil, true))...)}
 }
 
 func (b *builder) tcpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := chainName(s, p.Number, "tcp")
-	return &listenerv3.FilterChain{Name: name, Filters: b.tcpFilters(name, b.rules(s, true))}
+	return &listenerv3.FilterChain{Name: name, Filters: b.tcpFilters(name, b.compilePolicies(s, true))}
 }
 
 func (b *builder) tcpFilters(cluster string, rules *istio.Rules) []*listenerv3.Filter {
-	out := []*listenerv3.Filter{b.filter("istio.metadata_exchange", b.typedStruct("envoy.tcp.metadataexchange.config.MetadataExchange", map[string]any{
+	out := []*listenerv3.Filter{b.networkFilter("istio.metadata_exchange", b.typedStruct("envoy.tcp.metadataexchange.config.MetadataExchange", map[string]any{
 		"protocol": "istio-peer-exchange", "enable_discovery": true,
 	}))}
 	out = append(out, rules.NetworkFilters()...)
-	return append(out, b.filter("istio.stats", statistics()), b.filter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
+	return append(out, b.networkFilter("istio.stats", istioStatsConfig()), b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
 		StatPrefix: cluster, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: cluster}, AccessLog: b.accessLog(),
 	}))
 }
 
 // connectAuthority hands the original destination on to encap.
-func (b *builder) connectAuthority() *listenerv3.Filter {
+func (b *builder) connectAuthorityFilter() *listenerv3.Filter {
 	const key = "envoy.filters.listener.original_dst.local_ip"
-	v := filterState(key, "%FILTER_STATE("+key+":PLAIN)%")
+	v := filterStateValue(key, "%FILTER_STATE("+key+":PLAIN)%")
 	v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE
-	return b.filter("connect_authority", &netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
+	return b.networkFilter("connect_authority", &netfilterstatev3.Config{OnNewConnection: []*filterstatev3.FilterStateValue{v}})
 }
 
 // httpManager is the HCM of a port. Its filters stand in istiod's order: policy, what every waypoint has, late, telemetry.
-func (b *builder) httpManager(port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter) *hcmv3.HttpConnectionManager {
+func (b *builder) httpConnectionManager(port uint16, routes *routev3.RouteConfiguration, policy, late []*hcmv3.HttpFilter) *hcmv3.HttpConnectionManager {
 	filters := append(slices.Clip(policy),
 		b.httpFilter("envoy.filters.http.grpc_stats", &grpcstatsv3.FilterConfig{
 			EmitFilterState: true, PerMethodStatSpecifier: &grpcstatsv3.FilterConfig_StatsForAllMethods{StatsForAllMethods: wrapperspb.Bool(false)},
@@ -86,19 +86,19 @@ func (b *builder) httpManager(port uint16, routes *routev3.RouteConfiguration, p
 		b.httpFilter("envoy.filters.http.cors", &corsv3.Cors{}),
 	)
 	filters = append(append(filters, late...),
-		b.typedHTTP("waypoint_upstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
+		b.typedStructHTTPFilter("waypoint_upstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
 			"upstream_discovery": []any{map[string]any{"workload_discovery": map[string]any{}}},
 		}),
-		b.httpFilter("istio.stats", statistics()),
-		b.router(),
+		b.httpFilter("istio.stats", istioStatsConfig()),
+		b.routerFilter(),
 	)
 	return &hcmv3.HttpConnectionManager{
 		StatPrefix: statPrefix(port), RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: routes}, HttpFilters: filters,
-		Tracing: b.tracing(), ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
+		Tracing: b.tracingConfig(), ServerName: "istio-envoy", StreamIdleTimeout: durationpb.New(0), UseRemoteAddress: wrapperspb.Bool(false),
 		Proxy_100Continue: true, NormalizePath: wrapperspb.Bool(true),
 		UpgradeConfigs:               []*hcmv3.HttpConnectionManager_UpgradeConfig{{UpgradeType: "websocket"}},
 		PathWithEscapedSlashesAction: hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
-		RequestIdExtension: &hcmv3.RequestIDExtension{TypedConfig: b.any(&requestidv3.UuidRequestIdConfig{
+		RequestIdExtension: &hcmv3.RequestIDExtension{TypedConfig: b.marshalAny(&requestidv3.UuidRequestIdConfig{
 			UseRequestIdForTraceSampling: wrapperspb.Bool(true),
 		})},
 		AccessLog: b.accessLog(),
@@ -106,12 +106,12 @@ func (b *builder) httpManager(port uint16, routes *routev3.RouteConfiguration, p
 }
 
 // statistics are Istio's standard metrics, as seen from a gateway in front of the server.
-func statistics() *statsv1.PluginConfig {
+func istioStatsConfig() *statsv1.PluginConfig {
 	return &statsv1.PluginConfig{DisableHostHeaderFallback: true, Reporter: statsv1.Reporter_SERVER_GATEWAY}
 }
 
 // logFields are the fields of the demo's access log, of which it prints a line for each request.
-var logFields = map[string]any{
+var accessLogFields = map[string]any{
 	"request_id": "%REQ(X-REQUEST-ID)%", "method": "%REQ(:METHOD)%", "path": "%REQ(X-ENVOY-ORIGINAL-PATH?:PATH)%", "authority": "%REQ(:AUTHORITY)%",
 	"code": "%RESPONSE_CODE%", "details": "%RESPONSE_CODE_DETAILS%", "flags": "%RESPONSE_FLAGS%", "route": "%ROUTE_NAME%",
 	"principal": "%FILTER_STATE(io.istio.peer_principal:PLAIN)%", "source": "%DOWNSTREAM_REMOTE_ADDRESS%", "target": "%DOWNSTREAM_LOCAL_ADDRESS%",
@@ -120,39 +120,39 @@ var logFields = map[string]any{
 }
 
 func (b *builder) accessLog() []*accesslogv3.AccessLog {
-	if b.o.AccessLog == "" {
+	if b.opts.AccessLog == "" {
 		return nil
 	}
-	fields, err := structpb.NewStruct(logFields)
+	fields, err := structpb.NewStruct(accessLogFields)
 	if err != nil {
 		b.fail(err)
 	}
-	return []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: b.any(&filelogv3.FileAccessLog{
-		Path: b.o.AccessLog,
+	return []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: b.marshalAny(&filelogv3.FileAccessLog{
+		Path: b.opts.AccessLog,
 		AccessLogFormat: &filelogv3.FileAccessLog_LogFormat{LogFormat: &corev3.SubstitutionFormatString{
 			Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: fields},
 		}},
 	})}}}
 }
 
-func (b *builder) hcm(m *hcmv3.HttpConnectionManager) *listenerv3.Filter {
-	return b.filter("envoy.filters.network.http_connection_manager", m)
+func (b *builder) hcmFilter(m *hcmv3.HttpConnectionManager) *listenerv3.Filter {
+	return b.networkFilter("envoy.filters.network.http_connection_manager", m)
 }
 
-func (b *builder) filter(name string, m proto.Message) *listenerv3.Filter {
-	return &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: b.any(m)}}
+func (b *builder) networkFilter(name string, m proto.Message) *listenerv3.Filter {
+	return &listenerv3.Filter{Name: name, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: b.marshalAny(m)}}
 }
 
 func (b *builder) httpFilter(name string, m proto.Message) *hcmv3.HttpFilter {
-	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: b.any(m)}}
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: b.marshalAny(m)}}
 }
 
-func (b *builder) router() *hcmv3.HttpFilter {
+func (b *builder) routerFilter() *hcmv3.HttpFilter {
 	return b.httpFilter("envoy.filters.http.router", &routerv3.Router{})
 }
 
 // typedHTTP is a filter of Istio's that has no Go type.
-func (b *builder) typedHTTP(name, typeName string, value map[string]any) *hcmv3.HttpFilter {
+func (b *builder) typedStructHTTPFilter(name, typeName string, value map[string]any) *hcmv3.HttpFilter {
 	return b.httpFilter(name, b.typedStruct(typeName, value))
 }
 

@@ -23,78 +23,78 @@ import (
 
 // Timeouts that istiod gives when the mesh configuration says nothing.
 const (
-	connectTimeout = 10 * time.Second
-	internalIdle   = 300 * time.Second
-	hboneIdle      = time.Hour
-	cleanup        = time.Minute
+	connectTimeout             = 10 * time.Second
+	internalIdleTimeout        = 300 * time.Second
+	hboneIdleTimeout           = time.Hour
+	originalDstCleanupInterval = time.Minute
 )
 
 const (
-	originalDst     = "envoy.filters.listener.original_dst"
-	httpOptionsName = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
-	hbonePort       = 15008
+	originalDstFilterName = "envoy.filters.listener.original_dst"
+	httpOptionsName       = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	hbonePort             = 15008
 )
 
 // fixedClusters are in the configuration of every waypoint.
 func (b *builder) fixedClusters() []*clusterv3.Cluster {
 	tunnel := &upstreamv3.HttpProtocolOptions{
-		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdle)},
+		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(hboneIdleTimeout)},
 		UpstreamProtocolOptions:   explicitHTTP2(&corev3.Http2ProtocolOptions{AllowConnect: true}),
 	}
 	once := proto.CloneOf(tunnel)
 	once.CommonHttpProtocolOptions.MaxRequestsPerConnection = wrapperspb.UInt32(1)
 	internal := &upstreamv3.HttpProtocolOptions{
-		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(internalIdle)},
-		UpstreamProtocolOptions:   downstreamProtocol(),
+		CommonHttpProtocolOptions: &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(internalIdleTimeout)},
+		UpstreamProtocolOptions:   useDownstreamProtocol(),
 	}
 
-	main := b.cluster("main_internal", internal)
-	staticInternal(main, "main_internal")
-	main.TransportSocket = b.internalUpstream(nil)
+	main := b.baseCluster("main_internal", internal)
+	setInternalEndpoint(main, "main_internal")
+	main.TransportSocket = b.internalUpstreamSocket(nil)
 
-	encap := b.cluster("encap", internal)
-	staticInternal(encap, "connect_originate")
-	encap.TransportSocket = b.internalUpstream(nil)
+	encap := b.baseCluster("encap", internal)
+	setInternalEndpoint(encap, "connect_originate")
+	encap.TransportSocket = b.internalUpstreamSocket(nil)
 
-	originate := b.originalDst("connect_originate", tunnel)
-	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDst, Path: []*metadatav3.MetadataKey_PathSegment{
+	originate := b.originalDstCluster("connect_originate", tunnel)
+	originate.GetOriginalDstLbConfig().MetadataKey = &metadatav3.MetadataKey{Key: originalDstFilterName, Path: []*metadatav3.MetadataKey_PathSegment{
 		{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: "waypoint"}},
 	}}
 	ns := manifests.Account{Namespace: b.mesh.Waypoint.Namespace}.Principal() // …/sa/
 	originate.TransportSocket = b.upstreamTLS(ns)
 
-	inner := b.cluster("inner_connect_originate", once)
-	staticInternal(inner, "outer_connect_originate")
+	inner := b.baseCluster("inner_connect_originate", once)
+	setInternalEndpoint(inner, "outer_connect_originate")
 	inner.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream_with_tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.any(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
+		TypedConfig: b.marshalAny(&internalv3.InternalUpstreamTransport{TransportSocket: b.upstreamTLS()}),
 	}}
 
-	outer := b.originalDst("outer_connect_originate", once)
+	outer := b.originalDstCluster("outer_connect_originate", once)
 	outer.TransportSocket = b.upstreamTLS()
 	return []*clusterv3.Cluster{main, encap, originate, inner, outer}
 }
 
 // cluster is what all clusters have in common: no limits, and a name for statistics.
-func (b *builder) cluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
-	most := wrapperspb.UInt32(1<<32 - 1)
+func (b *builder) baseCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
+	unlimited := wrapperspb.UInt32(1<<32 - 1)
 	c := &clusterv3.Cluster{
 		Name: name, AltStatName: name + ";",
 		CircuitBreakers: &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{
-			{MaxConnections: most, MaxPendingRequests: most, MaxRequests: most, MaxRetries: most},
+			{MaxConnections: unlimited, MaxPendingRequests: unlimited, MaxRequests: unlimited, MaxRetries: unlimited},
 		}},
 	}
 	if http != nil {
-		c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.any(http)}
+		c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(http)}
 	}
 	return c
 }
 
-func (b *builder) originalDst(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
-	c := b.cluster(name, http)
+func (b *builder) originalDstCluster(name string, http *upstreamv3.HttpProtocolOptions) *clusterv3.Cluster {
+	c := b.baseCluster(name, http)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_ORIGINAL_DST}
 	c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
 	c.ConnectTimeout = durationpb.New(connectTimeout)
-	c.CleanupInterval = durationpb.New(cleanup)
+	c.CleanupInterval = durationpb.New(originalDstCleanupInterval)
 	c.LbConfig = &clusterv3.Cluster_OriginalDstLbConfig_{OriginalDstLbConfig: &clusterv3.Cluster_OriginalDstLbConfig{
 		UpstreamPortOverride: wrapperspb.UInt32(hbonePort),
 	}}
@@ -102,7 +102,7 @@ func (b *builder) originalDst(name string, http *upstreamv3.HttpProtocolOptions)
 }
 
 // staticInternal makes an internal listener the only endpoint.
-func staticInternal(c *clusterv3.Cluster, listener string) {
+func setInternalEndpoint(c *clusterv3.Cluster, listener string) {
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: c.GetName(), Endpoints: []*endpointv3.LocalityLbEndpoints{{
 		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
@@ -118,15 +118,15 @@ func internalAddress(listener, endpoint string) *corev3.Address {
 }
 
 // inboundVIP is the cluster of a service's port.
-func (b *builder) inboundVIP(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
+func (b *builder) inboundVIPCluster(s *manifests.Service, p *manifests.Port, kind string) *clusterv3.Cluster {
 	var http *upstreamv3.HttpProtocolOptions
 	switch p.Protocol {
 	case manifests.HTTP2:
 		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})}
 	case manifests.Auto:
-		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: downstreamProtocol()}
+		http = &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: useDownstreamProtocol()}
 	}
-	c := b.cluster(chainName(s, p.Number, kind), http)
+	c := b.baseCluster(chainName(s, p.Number, kind), http)
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS}
 	c.EdsClusterConfig = &clusterv3.Cluster_EdsClusterConfig{ServiceName: c.GetName(), EdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
@@ -135,7 +135,7 @@ func (b *builder) inboundVIP(s *manifests.Service, p *manifests.Port, kind strin
 	c.ConnectTimeout = durationpb.New(connectTimeout)
 	c.LbPolicy = clusterv3.Cluster_LEAST_REQUEST
 	c.CommonLbConfig = &clusterv3.Cluster_CommonLbConfig{HealthyPanicThreshold: &typev3.Percent{}}
-	c.TransportSocket = b.internalUpstream([]string{originalDst, "istio"})
+	c.TransportSocket = b.internalUpstreamSocket([]string{originalDstFilterName, "istio"})
 	c.Metadata = b.istioMetadata(map[string]any{
 		"services": []any{map[string]any{"host": s.Host(), "name": s.Name, "namespace": s.Namespace}}, "subset": kind,
 	})
@@ -143,10 +143,10 @@ func (b *builder) inboundVIP(s *manifests.Service, p *manifests.Port, kind strin
 }
 
 func (b *builder) istioMetadata(fields map[string]any) *corev3.Metadata {
-	return b.metadata(map[string]map[string]any{"istio": fields})
+	return b.filterMetadata(map[string]map[string]any{"istio": fields})
 }
 
-func (b *builder) metadata(by map[string]map[string]any) *corev3.Metadata {
+func (b *builder) filterMetadata(by map[string]map[string]any) *corev3.Metadata {
 	m := &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{}}
 	for name, fields := range by {
 		s, err := structpb.NewStruct(fields)
@@ -159,16 +159,16 @@ func (b *builder) metadata(by map[string]map[string]any) *corev3.Metadata {
 }
 
 // internalUpstream connects to an internal listener and hands on metadata of the endpoint.
-func (b *builder) internalUpstream(passthrough []string) *corev3.TransportSocket {
+func (b *builder) internalUpstreamSocket(passthrough []string) *corev3.TransportSocket {
 	t := &internalv3.InternalUpstreamTransport{TransportSocket: &corev3.TransportSocket{
-		Name: "raw_buffer", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.any(&rawbufferv3.RawBuffer{})},
+		Name: "raw_buffer", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(&rawbufferv3.RawBuffer{})},
 	}}
 	for _, name := range passthrough {
 		t.PassthroughMetadata = append(t.PassthroughMetadata, &internalv3.InternalUpstreamTransport_MetadataValueSource{
 			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}, Name: name,
 		})
 	}
-	return &corev3.TransportSocket{Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.any(t)}}
+	return &corev3.TransportSocket{Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: b.marshalAny(t)}}
 }
 
 func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_ {
@@ -177,7 +177,7 @@ func explicitHTTP2(o *corev3.Http2ProtocolOptions) *upstreamv3.HttpProtocolOptio
 	}}
 }
 
-func downstreamProtocol() *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig {
+func useDownstreamProtocol() *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig {
 	return &upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig{UseDownstreamProtocolConfig: &upstreamv3.HttpProtocolOptions_UseDownstreamHttpConfig{
 		HttpProtocolOptions: &corev3.Http1ProtocolOptions{}, Http2ProtocolOptions: &corev3.Http2ProtocolOptions{},
 	}}

@@ -19,11 +19,11 @@ import (
 const clusterID = "Kubernetes"
 
 // endpoints are pods of a service's port: those of the mesh through connect_originate, others by their socket address.
-func (b *builder) endpoints(name string, pods []*manifests.Pod, p *manifests.Port) *endpointv3.ClusterLoadAssignment {
+func (b *builder) loadAssignment(name string, pods []*manifests.Pod, p *manifests.Port) *endpointv3.ClusterLoadAssignment {
 	out := &endpointv3.ClusterLoadAssignment{ClusterName: name}
 	group := &endpointv3.LocalityLbEndpoints{Locality: &corev3.Locality{}}
 	for _, pod := range pods {
-		port := p.Target(pod)
+		port := p.TargetPort(pod)
 		if port == 0 {
 			continue // the pod has no port of that name
 		}
@@ -35,11 +35,11 @@ func (b *builder) endpoints(name string, pods []*manifests.Pod, p *manifests.Por
 		address := socketAddress(pod.IP.String(), port)
 		if pod.HBONE {
 			address = internalAddress("connect_originate", at)
-			metadata[originalDst] = map[string]any{"local": at}
+			metadata[originalDstFilterName] = map[string]any{"local": at}
 		}
 		group.LbEndpoints = append(group.LbEndpoints, &endpointv3.LbEndpoint{
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: address}},
-			HealthStatus:   corev3.HealthStatus_HEALTHY, LoadBalancingWeight: wrapperspb.UInt32(1), Metadata: b.metadata(metadata),
+			HealthStatus:   corev3.HealthStatus_HEALTHY, LoadBalancingWeight: wrapperspb.UInt32(1), Metadata: b.filterMetadata(metadata),
 		})
 	}
 	if n := len(group.GetLbEndpoints()); n > 0 {
@@ -62,7 +62,7 @@ func workloadUID(p *manifests.Pod) string {
 // workload is an istio.workload.Workload, which tells the waypoint who is behind an address. There is no Go type for it that
 // does not bring all of Istio along, so the message is put together field by field, and travels as the unknown fields of an
 // empty one, which are the same bytes.
-func workload(p *manifests.Pod) proto.Message {
+func workloadResource(p *manifests.Pod) proto.Message {
 	var raw []byte
 	text := func(field protowire.Number, v string) {
 		raw = protowire.AppendString(protowire.AppendTag(raw, field, protowire.BytesType), v)
@@ -80,7 +80,7 @@ func workload(p *manifests.Pod) proto.Message {
 	text(7, p.Account.Name)
 	text(10, canonical)
 	text(11, revision)
-	if !p.Deployment {
+	if !p.InDeployment {
 		number(12, 2) // workload_type POD
 	}
 	text(13, p.Workload)

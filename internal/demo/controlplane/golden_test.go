@@ -20,14 +20,14 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 
 // Each testdata/<name>.yaml has the xDS that it becomes in <name>.golden: of listener main_internal the routes and RBAC of each
 // chain, the endpoints, and the names of all else, whose shape TestSameAsIstiod holds.
-func TestGolden(t *testing.T) {
+func TestBuildMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) < 2 {
 		t.Fatal("fixtures are missing", err)
 	}
 	for _, file := range files {
 		t.Run(filepath.Base(file), func(t *testing.T) {
-			got := dump(t, file)
+			got := dumpResources(t, file)
 			golden := strings.TrimSuffix(file, ".yaml") + ".golden"
 			if *update {
 				if err := os.WriteFile(golden, []byte(got), 0o600); err != nil {
@@ -45,14 +45,16 @@ func TestGolden(t *testing.T) {
 	}
 }
 
-func dump(t *testing.T, file string) string {
+func dumpResources(t *testing.T, file string) string {
 	t.Helper()
-	res, err := Build(load(t, file), Options{})
+	res, err := Build(loadMesh(t, file), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	section := func(name string, m proto.Message) { out.WriteString("-- " + name + " --\n" + text(t, m) + "\n") }
+	section := func(name string, m proto.Message) {
+		out.WriteString("-- " + name + " --\n" + canonicalJSON(t, m) + "\n")
+	}
 	main := res[xdsclient.TypeListener]["main_internal"].(*listenerv3.Listener)
 	section("filter_chain_matcher", main.GetFilterChainMatcher())
 	for _, c := range main.GetFilterChains() {
@@ -86,10 +88,10 @@ func dump(t *testing.T, file string) string {
 }
 
 // The waypoint reads workloads as they were meant.
-func TestWorkload(t *testing.T) {
-	mesh := load(t, "testdata/istiod.yaml")
+func TestWorkloadResourceDecodes(t *testing.T) {
+	mesh := loadMesh(t, "testdata/istiod.yaml")
 	for _, p := range mesh.Pods {
-		raw, err := proto.Marshal(workload(p))
+		raw, err := proto.Marshal(workloadResource(p))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ import (
 )
 
 // fromIstiod are resources that a real istiod sent for the manifests in testdata/istiod.yaml.
-func fromIstiod(t *testing.T, file string) map[string]proto.Message {
+func readIstiodResources(t *testing.T, file string) map[string]proto.Message {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("../../../waypoint/config/testdata", file))
 	if err != nil {
@@ -50,7 +50,7 @@ func fromIstiod(t *testing.T, file string) map[string]proto.Message {
 	return out
 }
 
-func load(t *testing.T, file string) *manifests.Mesh {
+func loadMesh(t *testing.T, file string) *manifests.Mesh {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -65,27 +65,27 @@ func load(t *testing.T, file string) *manifests.Mesh {
 
 // The demo's control plane sends what istiod sends: field by field the same, but for the addresses of pods.
 func TestSameAsIstiod(t *testing.T) {
-	mesh := load(t, "testdata/istiod.yaml")
+	mesh := loadMesh(t, "testdata/istiod.yaml")
 	first := netip.MustParseAddr("10.244.0.2") // as in the cluster of the sample
 	for _, p := range mesh.Pods {
 		p.IP, first = first, first.Next()
 	}
-	got, err := Build(mesh, Options{Istio: istio.V131}) // from which the sample is
+	got, err := Build(mesh, Options{IstioVersion: istio.V131}) // from which the sample is
 	if err != nil {
 		t.Fatal(err)
 	}
 	for typeURL, file := range map[string]string{
 		xdsclient.TypeListener: "lds.json", xdsclient.TypeCluster: "cds.json", xdsclient.TypeEndpoint: "eds.json",
 	} {
-		want := fromIstiod(t, file)
+		want := readIstiodResources(t, file)
 		for name, w := range want {
 			g := got[typeURL][name]
 			if g == nil {
 				t.Errorf("%s %s: missing", typeURL, name)
 				continue
 			}
-			if !same(t, g, w) {
-				t.Errorf("%s %s differs\n got: %s\nwant: %s", typeURL, name, text(t, g), text(t, w))
+			if !equalAsJSON(t, g, w) {
+				t.Errorf("%s %s differs\n got: %s\nwant: %s", typeURL, name, canonicalJSON(t, g), canonicalJSON(t, w))
 			}
 		}
 		if typeURL == xdsclient.TypeEndpoint {
@@ -101,11 +101,11 @@ func TestSameAsIstiod(t *testing.T) {
 
 // same compares as JSON trees: packed messages may be serialised in different orders. Chains are looked up by name, so that
 // their order does not matter.
-func same(t *testing.T, a, b proto.Message) bool {
-	return text(t, a) == text(t, b)
+func equalAsJSON(t *testing.T, a, b proto.Message) bool {
+	return canonicalJSON(t, a) == canonicalJSON(t, b)
 }
 
-func text(t *testing.T, m proto.Message) string {
+func canonicalJSON(t *testing.T, m proto.Message) string {
 	t.Helper()
 	raw, err := protojson.Marshal(m)
 	if err != nil {

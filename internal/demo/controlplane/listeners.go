@@ -29,9 +29,9 @@ import (
 
 // connectTerminate takes HBONE: TLS with a client certificate, CONNECT, and on to main_internal with what the handshake
 // proved in filter state.
-func (b *builder) connectTerminate() *listenerv3.Listener {
+func (b *builder) connectTerminateListener() *listenerv3.Listener {
 	state := func(key, format string, hashable bool) *filterstatev3.FilterStateValue {
-		v := filterState(key, format)
+		v := filterStateValue(key, format)
 		v.SharedWithUpstream = filterstatev3.FilterStateValue_ONCE
 		if hashable {
 			v.FactoryKey = "istio.hashable_string"
@@ -52,7 +52,7 @@ func (b *builder) connectTerminate() *listenerv3.Listener {
 			}}}},
 		}},
 		HttpFilters: []*hcmv3.HttpFilter{
-			b.typedHTTP("waypoint_downstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
+			b.typedStructHTTPFilter("waypoint_downstream_peer_metadata", "io.istio.http.peer_metadata.Config", map[string]any{
 				"downstream_discovery": []any{map[string]any{"workload_discovery": map[string]any{}}}, "shared_with_upstream": true,
 			}),
 			b.httpFilter("connect_authority", &httpfilterstatev3.Config{OnRequestHeaders: []*filterstatev3.FilterStateValue{
@@ -62,7 +62,7 @@ func (b *builder) connectTerminate() *listenerv3.Listener {
 				state("io.istio.peer_principal", "%DOWNSTREAM_PEER_URI_SAN%", true),
 				state("io.istio.local_principal", "%DOWNSTREAM_LOCAL_URI_SAN%", true),
 			}}),
-			b.router(),
+			b.routerFilter(),
 		},
 		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{
 			// ztunnel opens another connection beyond these.
@@ -76,14 +76,14 @@ func (b *builder) connectTerminate() *listenerv3.Listener {
 	}
 	return &listenerv3.Listener{
 		Name: "connect_terminate", Address: socketAddress("0.0.0.0", hbonePort),
-		FilterChains: []*listenerv3.FilterChain{{Name: "default", TransportSocket: b.downstreamTLS(), Filters: []*listenerv3.Filter{b.hcm(hcm)}}},
+		FilterChains: []*listenerv3.FilterChain{{Name: "default", TransportSocket: b.downstreamTLS(), Filters: []*listenerv3.Filter{b.hcmFilter(hcm)}}},
 		ConnectionBalanceConfig: &listenerv3.Listener_ConnectionBalanceConfig{
 			BalanceType: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance_{ExactBalance: &listenerv3.Listener_ConnectionBalanceConfig_ExactBalance{}},
 		},
 	}
 }
 
-func filterState(key, format string) *filterstatev3.FilterStateValue {
+func filterStateValue(key, format string) *filterstatev3.FilterStateValue {
 	return &filterstatev3.FilterStateValue{
 		Key: &filterstatev3.FilterStateValue_ObjectKey{ObjectKey: key},
 		Value: &filterstatev3.FilterStateValue_FormatString{FormatString: &corev3.SubstitutionFormatString{
@@ -94,15 +94,15 @@ func filterState(key, format string) *filterstatev3.FilterStateValue {
 
 // mainInternal has a chain for each port of each service and finds it by address, port and, where a port has not declared
 // it, protocol.
-func (b *builder) mainInternal() *listenerv3.Listener {
+func (b *builder) mainInternalListener() *listenerv3.Listener {
 	l := &listenerv3.Listener{
 		Name: "main_internal", TrafficDirection: corev3.TrafficDirection_INBOUND,
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{InternalListener: &listenerv3.Listener_InternalListenerConfig{}},
 		ListenerFilters: []*listenerv3.ListenerFilter{
 			b.originalDstFilter(),
 			{
-				Name: "envoy.filters.listener.http_inspector", FilterDisabled: notInspected(b.mesh),
-				ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.any(&inspectorv3.HttpInspector{})},
+				Name: "envoy.filters.listener.http_inspector", FilterDisabled: uninspectedPorts(b.mesh),
+				ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&inspectorv3.HttpInspector{})},
 			},
 		},
 	}
@@ -111,7 +111,7 @@ func (b *builder) mainInternal() *listenerv3.Listener {
 		ports := map[string]*xdsmatcherv3.Matcher_OnMatch{}
 		for i := range s.Ports {
 			p := &s.Ports[i]
-			for _, kind := range kinds(p) {
+			for _, kind := range chainKinds(p) {
 				if kind == "http" {
 					l.FilterChains = append(l.FilterChains, b.httpChain(s, p))
 				} else {
@@ -122,53 +122,53 @@ func (b *builder) mainInternal() *listenerv3.Listener {
 		}
 		byIP.RangeMatchers = append(byIP.RangeMatchers, &xdsmatcherv3.IPMatcher_IPRangeMatcher{
 			Ranges: []*xdscorev3.CidrRange{{AddressPrefix: s.VIP.String(), PrefixLen: wrapperspb.UInt32(uint32(s.VIP.BitLen()))}},
-			OnMatch: nested(&xdsmatcherv3.Matcher_MatcherTree{
-				Input: b.input("port", &inputv3.DestinationPortInput{}), TreeType: exactMap(ports),
+			OnMatch: nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
+				Input: b.typedExtension("port", &inputv3.DestinationPortInput{}), TreeType: exactMatchMap(ports),
 			}, nil),
 		})
 	}
-	l.FilterChains = append(l.FilterChains, b.directTCP(), b.directHTTP())
+	l.FilterChains = append(l.FilterChains, b.directTCPChain(), b.directHTTPChain())
 	l.FilterChainMatcher = &xdsmatcherv3.Matcher{MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: &xdsmatcherv3.Matcher_MatcherTree{
-		Input:    b.input("ip", &inputv3.DestinationIPInput{}),
-		TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: b.input("ip", byIP)},
+		Input:    b.typedExtension("ip", &inputv3.DestinationIPInput{}),
+		TreeType: &xdsmatcherv3.Matcher_MatcherTree_CustomMatch{CustomMatch: b.typedExtension("ip", byIP)},
 	}}}
 	return l
 }
 
 // portMatch leads to the chain of a port; to one of two, by what http_inspector saw, where the protocol is not declared.
 func (b *builder) portMatch(s *manifests.Service, p *manifests.Port) *xdsmatcherv3.Matcher_OnMatch {
-	list := kinds(p)
+	list := chainKinds(p)
 	if len(list) == 1 {
 		return b.chainMatch(chainName(s, p.Number, list[0]))
 	}
 	http := b.chainMatch(chainName(s, p.Number, "http"))
-	return nested(&xdsmatcherv3.Matcher_MatcherTree{
-		Input: b.input("application-protocol", &inputv3.ApplicationProtocolInput{}),
+	return nestedMatcher(&xdsmatcherv3.Matcher_MatcherTree{
+		Input: b.typedExtension("application-protocol", &inputv3.ApplicationProtocolInput{}),
 		// The quotes belong to the value: the input is a list of protocols, each in quotes.
-		TreeType: exactMap(map[string]*xdsmatcherv3.Matcher_OnMatch{"'h2c'": http, "'http/1.1'": http}),
+		TreeType: exactMatchMap(map[string]*xdsmatcherv3.Matcher_OnMatch{"'h2c'": http, "'http/1.1'": http}),
 	}, b.chainMatch(chainName(s, p.Number, "tcp")))
 }
 
 func (b *builder) chainMatch(name string) *xdsmatcherv3.Matcher_OnMatch {
-	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.input(name, wrapperspb.String(name))}}
+	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Action{Action: b.typedExtension(name, wrapperspb.String(name))}}
 }
 
-func (b *builder) input(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
-	return &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: b.any(m)}
+func (b *builder) typedExtension(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
+	return &xdscorev3.TypedExtensionConfig{Name: name, TypedConfig: b.marshalAny(m)}
 }
 
-func nested(tree *xdsmatcherv3.Matcher_MatcherTree, otherwise *xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_OnMatch {
+func nestedMatcher(tree *xdsmatcherv3.Matcher_MatcherTree, otherwise *xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_OnMatch {
 	return &xdsmatcherv3.Matcher_OnMatch{OnMatch: &xdsmatcherv3.Matcher_OnMatch_Matcher{Matcher: &xdsmatcherv3.Matcher{
 		MatcherType: &xdsmatcherv3.Matcher_MatcherTree_{MatcherTree: tree}, OnNoMatch: otherwise,
 	}}}
 }
 
-func exactMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap {
+func exactMatchMap(m map[string]*xdsmatcherv3.Matcher_OnMatch) *xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap {
 	return &xdsmatcherv3.Matcher_MatcherTree_ExactMatchMap{ExactMatchMap: &xdsmatcherv3.Matcher_MatcherTree_MatchMap{Map: m}}
 }
 
 // notInspected are the ports on which every service declares the same kind of protocol.
-func notInspected(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
+func uninspectedPorts(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredicate {
 	seen := map[uint16]map[string]bool{}
 	for _, s := range m.Services {
 		for i := range s.Ports {
@@ -176,7 +176,7 @@ func notInspected(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredica
 			if seen[p.Number] == nil {
 				seen[p.Number] = map[string]bool{}
 			}
-			for _, kind := range kinds(p) {
+			for _, kind := range chainKinds(p) {
 				seen[p.Number][kind] = true
 			}
 		}
@@ -201,37 +201,37 @@ func notInspected(m *manifests.Mesh) *listenerv3.ListenerFilterChainMatchPredica
 }
 
 // connectOriginate wraps what goes to a pod of the mesh into HBONE.
-func (b *builder) connectOriginate() *listenerv3.Listener {
-	l := b.originator("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
+func (b *builder) connectOriginateListener() *listenerv3.Listener {
+	l := b.originateListener("connect_originate", "%DOWNSTREAM_LOCAL_ADDRESS%", nil)
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
 // innerConnectOriginate and outerConnectOriginate are for other networks; every managed waypoint has them.
-func (b *builder) innerConnectOriginate() *listenerv3.Listener {
+func (b *builder) innerOriginateListener() *listenerv3.Listener {
 	const target = "istio.double_hbone.hbone_target_address"
-	l := b.originator("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%", &corev3.HeaderValue{Key: "x-forwarded-network"})
-	local := filterState("envoy.filters.listener.original_dst.local_ip", "%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
-	address := filterState(target, "%DYNAMIC_METADATA(istio:double_hbone:hbone_target_address)%")
+	l := b.originateListener("inner_connect_originate", "%FILTER_STATE("+target+":PLAIN)%", &corev3.HeaderValue{Key: "x-forwarded-network"})
+	local := filterStateValue("envoy.filters.listener.original_dst.local_ip", "%DYNAMIC_METADATA(envoy.filters.listener.original_dst:local)%")
+	address := filterStateValue(target, "%DYNAMIC_METADATA(istio:double_hbone:hbone_target_address)%")
 	address.FactoryKey = "istio.hashable_string"
 	for _, v := range []*filterstatev3.FilterStateValue{local, address} {
 		v.SharedWithUpstream = filterstatev3.FilterStateValue_TRANSITIVE
 	}
 	chain := l.GetFilterChains()[0]
-	chain.Filters = slices.Insert(chain.GetFilters(), 0, b.filter("propagate_endpoint_metadata", &netfilterstatev3.Config{
+	chain.Filters = slices.Insert(chain.GetFilters(), 0, b.networkFilter("propagate_endpoint_metadata", &netfilterstatev3.Config{
 		OnNewConnection: []*filterstatev3.FilterStateValue{local, address},
 	}))
 	return l
 }
 
-func (b *builder) outerConnectOriginate() *listenerv3.Listener {
-	l := b.originator("outer_connect_originate", "%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
+func (b *builder) outerOriginateListener() *listenerv3.Listener {
+	l := b.originateListener("outer_connect_originate", "%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%",
 		&corev3.HeaderValue{Key: "x-istio-source", Value: "waypoint"})
 	l.ListenerFilters = []*listenerv3.ListenerFilter{b.originalDstFilter()}
 	return l
 }
 
-func (b *builder) originator(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
+func (b *builder) originateListener(name, hostname string, header *corev3.HeaderValue) *listenerv3.Listener {
 	tunnel := &tcpproxyv3.TcpProxy_TunnelingConfig{Hostname: hostname}
 	if header != nil {
 		tunnel.HeadersToAdd = []*corev3.HeaderValueOption{{Header: header, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}
@@ -239,7 +239,7 @@ func (b *builder) originator(name, hostname string, header *corev3.HeaderValue) 
 	return &listenerv3.Listener{
 		Name: name, UseOriginalDst: wrapperspb.Bool(false),
 		ListenerSpecifier: &listenerv3.Listener_InternalListener{InternalListener: &listenerv3.Listener_InternalListenerConfig{}},
-		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{b.filter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
+		FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{b.networkFilter("envoy.filters.network.tcp_proxy", &tcpproxyv3.TcpProxy{
 			StatPrefix: name, ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: name}, TunnelingConfig: tunnel,
 		})}}},
 	}
@@ -247,7 +247,7 @@ func (b *builder) originator(name, hostname string, header *corev3.HeaderValue) 
 
 func (b *builder) originalDstFilter() *listenerv3.ListenerFilter {
 	return &listenerv3.ListenerFilter{
-		Name: "envoy.filters.listener.original_dst", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.any(&originaldstv3.OriginalDst{})},
+		Name: "envoy.filters.listener.original_dst", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: b.marshalAny(&originaldstv3.OriginalDst{})},
 	}
 }
 

@@ -19,7 +19,7 @@ import (
 
 // plugins are the filters of the WasmPlugins for a service that stand in one of these phases, those with the highest priority first. istiod sends their
 // configurations one by one; here they are in their places.
-func (b *builder) plugins(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
+func (b *builder) pluginFilters(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
 	var list []manifests.Plugin
 	for _, p := range b.mesh.Plugins {
 		if slices.Contains(phases, p.Phase) && p.AppliesTo(s) {
@@ -42,15 +42,15 @@ func (b *builder) plugins(s *manifests.Service, phases ...string) (out []*hcmv3.
 		}
 		name := p.Namespace + "." + p.Name
 		out = append(out, b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
-			Name: name, FailurePolicy: policy, Configuration: b.any(wrapperspb.String(p.Config)),
-			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: module(p.URL)}},
+			Name: name, FailurePolicy: policy, Configuration: b.marshalAny(wrapperspb.String(p.Config)),
+			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: wasmModuleSource(p.URL)}},
 		}}))
 	}
 	return out
 }
 
 // module says where a plugin's module is.
-func module(url string) *corev3.AsyncDataSource {
+func wasmModuleSource(url string) *corev3.AsyncDataSource {
 	if file, ok := strings.CutPrefix(url, "file://"); ok {
 		return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: file}}}}
 	}

@@ -21,17 +21,17 @@ import (
 )
 
 // maxDirectBody is what istiod allows for direct responses of its default route.
-const maxDirectBody = 1 << 20
+const maxDirectResponseBytes = 1 << 20
 
 // serviceRoutes are those of the HTTPRoutes for a port, or one route to the service when there are none.
 func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.Port) *routev3.RouteConfiguration {
-	var candidates []candidate
+	var candidates []rankedRoute
 	found, ordered := false, false
 	for _, r := range b.mesh.Routes {
 		for _, parent := range r.Parents {
 			if parent.Namespace == s.Namespace && parent.Name == s.Name && (parent.Port == 0 || parent.Port == p.Number) {
 				found, ordered = true, ordered || r.Ordered
-				candidates = append(candidates, b.candidates(r, s, p)...)
+				candidates = append(candidates, b.rankedRoutes(r, s, p)...)
 				break
 			}
 		}
@@ -42,7 +42,7 @@ func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.
 		return b.routeConfig(name, p.Number, []*routev3.Route{route}, true)
 	}
 	if !ordered {
-		slices.SortStableFunc(candidates, func(a, b candidate) int { return -slices.Compare(a.rank, b.rank) })
+		slices.SortStableFunc(candidates, func(a, b rankedRoute) int { return -slices.Compare(a.rank, b.rank) })
 	}
 	var routes []*routev3.Route
 	for _, c := range candidates {
@@ -56,32 +56,32 @@ func (b *builder) routeConfig(name string, port uint16, routes []*routev3.Route,
 		Name: fmt.Sprintf("inbound|http|%d", port), Domains: []string{"*"}, Routes: routes,
 	}}}
 	if byDefault {
-		rc.MaxDirectResponseBodySizeBytes = wrapperspb.UInt32(maxDirectBody)
+		rc.MaxDirectResponseBodySizeBytes = wrapperspb.UInt32(maxDirectResponseBytes)
 	}
 	return rc
 }
 
-func operation(host string, port uint16) *routev3.Decorator {
+func operationDecorator(host string, port uint16) *routev3.Decorator {
 	return &routev3.Decorator{Operation: fmt.Sprintf("%s:%d/*", host, port)}
 }
 
 func (b *builder) defaultRoute(cluster, host string, port uint16) *routev3.Route {
 	return &routev3.Route{
-		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}, Decorator: operation(host, port),
+		Name: "default", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}, Decorator: operationDecorator(host, port),
 		Action: &routev3.Route_Route{Route: &routev3.RouteAction{
-			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0), RetryPolicy: b.retries(),
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: cluster}, Timeout: durationpb.New(0), RetryPolicy: b.defaultRetryPolicy(),
 			MaxGrpcTimeout: durationpb.New(0), //nolint:staticcheck // deprecated, and what istiod sends
 		}},
 	}
 }
 
 // retries is Istio's default: twice, what surely has not been processed, at another endpoint.
-func (b *builder) retries() *routev3.RetryPolicy {
+func (b *builder) defaultRetryPolicy() *routev3.RetryPolicy {
 	return &routev3.RetryPolicy{
 		RetryOn: "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes", NumRetries: wrapperspb.UInt32(2),
 		RetryHostPredicate: []*routev3.RetryPolicy_RetryHostPredicate{{
 			Name:       "envoy.retry_host_predicates.previous_hosts",
-			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{TypedConfig: b.any(&previousv3.PreviousHostsPredicate{})},
+			ConfigType: &routev3.RetryPolicy_RetryHostPredicate_TypedConfig{TypedConfig: b.marshalAny(&previousv3.PreviousHostsPredicate{})},
 		}},
 		HostSelectionRetryMaxAttempts: 5,
 	}
@@ -89,34 +89,34 @@ func (b *builder) retries() *routev3.RetryPolicy {
 
 // candidate is a route with its rank among those of all HTTPRoutes: Exact before PathPrefix before RegularExpression, longer
 // paths first, then a method, then more headers, then more query parameters (Gateway API, HTTPRouteRule.matches).
-type candidate struct {
+type rankedRoute struct {
 	rank  []int
 	route *routev3.Route
 }
 
-func (b *builder) candidates(r *manifests.Route, s *manifests.Service, p *manifests.Port) []candidate {
-	var out []candidate
+func (b *builder) rankedRoutes(r *manifests.Route, s *manifests.Service, p *manifests.Port) []rankedRoute {
+	var out []rankedRoute
 	for i, rule := range r.Rules {
 		for _, m := range rule.Matches {
 			if m.Port != 0 && m.Port != p.Number {
 				continue
 			}
 			route := &routev3.Route{
-				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: match(&m), Decorator: operation(s.Host(), p.Number),
+				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: routeMatch(&m), Decorator: operationDecorator(s.Host(), p.Number),
 				Metadata: b.istioMetadata(map[string]any{"config": fmt.Sprintf(
 					"/apis/networking.istio.io/v1/namespaces/%s/virtual-service/%s~%d~%s", r.Namespace, r.Namespace, p.Number, s.Host())}),
 			}
-			b.action(route, &rule, &m, p.Number)
+			b.setRouteAction(route, &rule, &m, p.Number)
 			if rule.Fault != nil {
-				route.TypedPerFilterConfig = map[string]*anypb.Any{"envoy.filters.http.fault": b.any(fault(rule.Fault))}
+				route.TypedPerFilterConfig = map[string]*anypb.Any{"envoy.filters.http.fault": b.marshalAny(faultConfig(rule.Fault))}
 			}
-			out = append(out, candidate{rank(&m), route})
+			out = append(out, rankedRoute{matchRank(&m), route})
 		}
 	}
 	return out
 }
 
-func rank(m *manifests.Match) []int {
+func matchRank(m *manifests.Match) []int {
 	kind, length, method := 0, 0, 0
 	if m.Path != nil {
 		kind, length = map[string]int{"Exact": 3, "PathPrefix": 2, "RegularExpression": 1}[m.Path.Type], len(m.Path.Value)
@@ -130,7 +130,7 @@ func rank(m *manifests.Match) []int {
 	return []int{kind, length, method, len(m.Headers), len(m.Query)}
 }
 
-func match(m *manifests.Match) *routev3.RouteMatch {
+func routeMatch(m *manifests.Match) *routev3.RouteMatch {
 	out := &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/"}}
 	if p := m.Path; p != nil {
 		switch {
@@ -146,13 +146,13 @@ func match(m *manifests.Match) *routev3.RouteMatch {
 		out.CaseSensitive = wrapperspb.Bool(!m.IgnorePathCase)
 	}
 	if m.Method != "" {
-		out.Headers = append(out.Headers, headerMatch(":method", exact(m.Method)))
+		out.Headers = append(out.Headers, headerMatch(":method", exactMatcher(m.Method)))
 	}
 	for _, h := range m.Headers {
-		out.Headers = append(out.Headers, headerMatch(strings.ToLower(h.Name), value(h)))
+		out.Headers = append(out.Headers, headerMatch(strings.ToLower(h.Name), valueMatcher(h)))
 	}
 	for _, h := range m.WithoutHeaders {
-		without := headerMatch(strings.ToLower(h.Name), value(h))
+		without := headerMatch(strings.ToLower(h.Name), valueMatcher(h))
 		if h.Value == ".*" {
 			without.HeaderMatchSpecifier = &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}
 		} else {
@@ -163,7 +163,7 @@ func match(m *manifests.Match) *routev3.RouteMatch {
 	}
 	for _, q := range m.Query {
 		out.QueryParameters = append(out.QueryParameters, &routev3.QueryParameterMatcher{
-			Name: q.Name, QueryParameterMatchSpecifier: &routev3.QueryParameterMatcher_StringMatch{StringMatch: value(q)},
+			Name: q.Name, QueryParameterMatchSpecifier: &routev3.QueryParameterMatcher_StringMatch{StringMatch: valueMatcher(q)},
 		})
 	}
 	return out
@@ -173,22 +173,22 @@ func headerMatch(name string, m *matcherv3.StringMatcher) *routev3.HeaderMatcher
 	return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: m}}
 }
 
-func value(v manifests.ValueMatch) *matcherv3.StringMatcher {
+func valueMatcher(v manifests.ValueMatch) *matcherv3.StringMatcher {
 	if v.Type == "RegularExpression" {
 		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: v.Value}}}
 	}
 	if v.Type == "Prefix" {
 		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: v.Value}}
 	}
-	return exact(v.Value)
+	return exactMatcher(v.Value)
 }
 
-func exact(v string) *matcherv3.StringMatcher {
+func exactMatcher(v string) *matcherv3.StringMatcher {
 	return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: v}}
 }
 
 // action fills in where matching requests go, and how they are changed.
-func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifests.Match, port uint16) {
+func (b *builder) setRouteAction(route *routev3.Route, rule *manifests.Rule, m *manifests.Match, port uint16) {
 	var redirect *manifests.Redirect
 	var rewrite *manifests.Rewrite
 	for _, f := range rule.Filters {
@@ -206,7 +206,7 @@ func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifest
 		route.Action = &routev3.Route_Redirect{Redirect: redirectAction(redirect)}
 		return
 	}
-	if d := rule.Direct; d != nil {
+	if d := rule.DirectResponse; d != nil {
 		route.Action = &routev3.Route_DirectResponse{DirectResponse: directResponse(d)}
 		return
 	}
@@ -235,22 +235,22 @@ func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifest
 		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, and what istiod sends
 	}
 	if len(live) == 1 {
-		a.ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: b.destination(live[0])}
+		a.ClusterSpecifier = &routev3.RouteAction_Cluster{Cluster: b.backendCluster(live[0])}
 	} else {
 		w := &routev3.WeightedCluster{}
 		for _, backend := range live {
-			w.Clusters = append(w.Clusters, &routev3.WeightedCluster_ClusterWeight{Name: b.destination(backend), Weight: wrapperspb.UInt32(backend.Weight)})
+			w.Clusters = append(w.Clusters, &routev3.WeightedCluster_ClusterWeight{Name: b.backendCluster(backend), Weight: wrapperspb.UInt32(backend.Weight)})
 		}
 		a.ClusterSpecifier = &routev3.RouteAction_WeightedClusters{WeightedClusters: w}
 	}
 	if rewrite != nil {
-		rewriteAction(a, rewrite, m)
+		applyRewrite(a, rewrite, m)
 	}
 	route.Action = &routev3.Route_Route{Route: a}
 }
 
 // destination is the cluster of a backend. One that is not there gets the name that istiod gives it, and answers 500.
-func (b *builder) destination(backend manifests.Backend) string {
+func (b *builder) backendCluster(backend manifests.Backend) string {
 	s := b.mesh.RouteBackend(backend)
 	if s == nil || s.Port(backend.Port) == nil {
 		return "UnknownService"
@@ -276,7 +276,7 @@ func headerOptions(h *manifests.HeaderModifier) []*corev3.HeaderValueOption {
 	return out
 }
 
-func rewriteAction(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Match) {
+func applyRewrite(a *routev3.RouteAction, r *manifests.Rewrite, m *manifests.Match) {
 	if r.Hostname != "" {
 		a.HostRewriteSpecifier = &routev3.RouteAction_HostRewriteLiteral{HostRewriteLiteral: r.Hostname}
 	}

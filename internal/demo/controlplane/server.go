@@ -24,7 +24,7 @@ import (
 )
 
 // Host is the name in the server's certificate, istiod's.
-const Host = "istiod.istio-system.svc"
+const ServerName = "istiod.istio-system.svc"
 
 // pushOrder is make before break: what is referred to comes before what refers to it.
 var pushOrder = []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener, xdsclient.TypeWorkload}
@@ -39,7 +39,7 @@ type Server struct {
 
 // NewServer listens on a loopback port. Call Serve next, then Set.
 func NewServer(ctx context.Context, authority *ca.CA) (*Server, net.Listener, error) {
-	cert, err := authority.IssueServer(Host)
+	cert, err := authority.IssueServer(ServerName)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -87,7 +87,7 @@ func (s *Server) Close() { s.grpc.Stop() }
 // Set puts resources into force in place of those before: new and changed ones first, in the order in which they refer to each
 // other, then removals in the opposite order. What has not changed is not sent.
 func (s *Server) Set(r Resources) error {
-	gone := map[string][]string{}
+	removed := map[string][]string{}
 	for _, t := range pushOrder {
 		now := s.caches[t].GetResources()
 		changed := map[string]types.Resource{}
@@ -98,7 +98,7 @@ func (s *Server) Set(r Resources) error {
 		}
 		for name := range now {
 			if _, ok := r[t][name]; !ok {
-				gone[t] = append(gone[t], name)
+				removed[t] = append(removed[t], name)
 			}
 		}
 		if len(changed) > 0 {
@@ -108,7 +108,7 @@ func (s *Server) Set(r Resources) error {
 		}
 	}
 	for i := len(pushOrder) - 1; i >= 0; i-- {
-		if names := gone[pushOrder[i]]; len(names) > 0 {
+		if names := removed[pushOrder[i]]; len(names) > 0 {
 			if err := s.caches[pushOrder[i]].UpdateResources(nil, names); err != nil {
 				return fmt.Errorf("%s: %w", pushOrder[i], err)
 			}

@@ -12,7 +12,7 @@ import (
 )
 
 // commonTLS is the TLS context of both ends of HBONE: TLS 1.3, HTTP/2, the workload certificate, and a peer of the trust domain.
-func commonTLS(prefixes ...string) *tlsv3.CommonTlsContext {
+func commonTLSContext(prefixes ...string) *tlsv3.CommonTlsContext {
 	sans := []*tlsv3.SubjectAltNameMatcher{}
 	for _, p := range append([]string{"spiffe://" + manifests.TrustDomain + "/"}, prefixes...) {
 		sans = append(sans, &tlsv3.SubjectAltNameMatcher{
@@ -22,17 +22,17 @@ func commonTLS(prefixes ...string) *tlsv3.CommonTlsContext {
 	}
 	return &tlsv3.CommonTlsContext{
 		TlsParams:                      &tlsv3.TlsParameters{TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3},
-		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{agentSecret("default")},
+		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{agentSDSConfig("default")},
 		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
 			DefaultValidationContext:         &tlsv3.CertificateValidationContext{MatchTypedSubjectAltNames: sans},
-			ValidationContextSdsSecretConfig: agentSecret("ROOTCA"),
+			ValidationContextSdsSecretConfig: agentSDSConfig("ROOTCA"),
 		}},
 		AlpnProtocols: []string{"h2"},
 	}
 }
 
 // agentSecret names a secret that the proxy's own agent holds.
-func agentSecret(name string) *tlsv3.SdsSecretConfig {
+func agentSDSConfig(name string) *tlsv3.SdsSecretConfig {
 	return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: &corev3.ConfigSource{
 		ConfigSourceSpecifier: &corev3.ConfigSource_ApiConfigSource{ApiConfigSource: &corev3.ApiConfigSource{
 			ApiType: corev3.ApiConfigSource_GRPC, TransportApiVersion: corev3.ApiVersion_V3, SetNodeOnFirstMessageOnly: true,
@@ -44,12 +44,12 @@ func agentSecret(name string) *tlsv3.SdsSecretConfig {
 
 func (b *builder) upstreamTLS(prefixes ...string) *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.any(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLS(prefixes...)}),
+		TypedConfig: b.marshalAny(&tlsv3.UpstreamTlsContext{CommonTlsContext: commonTLSContext(prefixes...)}),
 	}}
 }
 
 func (b *builder) downstreamTLS() *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: b.any(&tlsv3.DownstreamTlsContext{CommonTlsContext: commonTLS(), RequireClientCertificate: wrapperspb.Bool(true)}),
+		TypedConfig: b.marshalAny(&tlsv3.DownstreamTlsContext{CommonTlsContext: commonTLSContext(), RequireClientCertificate: wrapperspb.Bool(true)}),
 	}}
 }

@@ -18,9 +18,9 @@ import (
 )
 
 // tracing is the default of Istio: one request of a hundred, with the tags that say who called whom. With a collector, all.
-func (b *builder) tracing() *hcmv3.HttpConnectionManager_Tracing {
+func (b *builder) tracingConfig() *hcmv3.HttpConnectionManager_Tracing {
 	sampling := 1.0
-	if b.o.Collector != "" {
+	if b.opts.Collector != "" {
 		sampling = 100
 	}
 	t := &hcmv3.HttpConnectionManager_Tracing{
@@ -50,8 +50,8 @@ func (b *builder) tracing() *hcmv3.HttpConnectionManager_Tracing {
 			}}
 		}
 	}
-	if b.o.Collector != "" {
-		t.Provider = b.provider()
+	if b.opts.Collector != "" {
+		t.Provider = b.tracingProvider()
 	}
 	literal("istio.canonical_revision", "latest")
 	literal("istio.canonical_service", "unknown")
@@ -64,30 +64,30 @@ func (b *builder) tracing() *hcmv3.HttpConnectionManager_Tracing {
 }
 
 // collectorCluster leads to the collector of traces. With Istio it would be an outbound cluster of the provider's service.
-const collectorCluster = "outbound|4317||collector.demo.svc.cluster.local"
+const collectorClusterName = "outbound|4317||collector.demo.svc.cluster.local"
 
 // provider is what istiod sends for a meshConfig.extensionProviders entry of kind opentelemetry.
-func (b *builder) provider() *tracev3.Tracing_Http {
+func (b *builder) tracingProvider() *tracev3.Tracing_Http {
 	return &tracev3.Tracing_Http{Name: "envoy.tracers.opentelemetry", ConfigType: &tracev3.Tracing_Http_TypedConfig{
-		TypedConfig: b.any(&tracev3.OpenTelemetryConfig{
+		TypedConfig: b.marshalAny(&tracev3.OpenTelemetryConfig{
 			ServiceName: b.mesh.Waypoint.Name + "." + b.mesh.Waypoint.Namespace,
 			GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{
-				ClusterName: collectorCluster, Authority: "collector.demo.svc.cluster.local",
+				ClusterName: collectorClusterName, Authority: "collector.demo.svc.cluster.local",
 			}}},
 		}),
 	}}
 }
 
-func (b *builder) collector() *clusterv3.Cluster {
-	a, err := netip.ParseAddrPort(b.o.Collector)
+func (b *builder) collectorCluster() *clusterv3.Cluster {
+	a, err := netip.ParseAddrPort(b.opts.Collector)
 	if err != nil {
 		b.fail(fmt.Errorf("collector: %w", err))
 		return nil
 	}
-	c := b.cluster(collectorCluster, &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})})
+	c := b.baseCluster(collectorClusterName, &upstreamv3.HttpProtocolOptions{UpstreamProtocolOptions: explicitHTTP2(&corev3.Http2ProtocolOptions{})})
 	c.ClusterDiscoveryType = &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC}
 	c.ConnectTimeout = durationpb.New(connectTimeout)
-	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: collectorCluster, Endpoints: []*endpointv3.LocalityLbEndpoints{{
+	c.LoadAssignment = &endpointv3.ClusterLoadAssignment{ClusterName: collectorClusterName, Endpoints: []*endpointv3.LocalityLbEndpoints{{
 		LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
 			Address: socketAddress(a.Addr().String(), a.Port()),
 		}}}},

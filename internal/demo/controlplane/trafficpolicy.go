@@ -64,7 +64,7 @@ func (b *builder) applyConnectionPool(c *clusterv3.Cluster, pool *networkingv1.C
 	options.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{
 		IdleTimeout: http.GetIdleTimeout(), MaxRequestsPerConnection: positive(http.GetMaxRequestsPerConnection()),
 	}
-	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.any(options)}
+	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{httpOptionsName: b.marshalAny(options)}
 }
 
 // positive returns n, or nil if n is not positive. Istio uses 0 for "not set".
@@ -115,7 +115,7 @@ func hashPolicy(policy manifests.TrafficPolicy) []*routev3.RouteAction_HashPolic
 // retryPolicy returns the retry policy for a route's retries, which may be nil
 // for Istio's default. It returns nil if retries are disabled.
 func (b *builder) retryPolicy(in *networkingv1.HTTPRetry) *routev3.RetryPolicy {
-	out := b.retries()
+	out := b.defaultRetryPolicy()
 	if in == nil {
 		return out
 	}

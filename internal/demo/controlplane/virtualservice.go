@@ -11,23 +11,23 @@ import (
 )
 
 // fault is what a VirtualService makes go wrong.
-func fault(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
+func faultConfig(in *networkingv1.HTTPFaultInjection) *faultv3.HTTPFault {
 	out := &faultv3.HTTPFault{}
 	if d := in.GetDelay(); d != nil {
 		out.Delay = &commonfaultv3.FaultDelay{
-			FaultDelaySecifier: &commonfaultv3.FaultDelay_FixedDelay{FixedDelay: d.GetFixedDelay()}, Percentage: percentage(d.GetPercentage()),
+			FaultDelaySecifier: &commonfaultv3.FaultDelay_FixedDelay{FixedDelay: d.GetFixedDelay()}, Percentage: fractionalPercent(d.GetPercentage()),
 		}
 	}
 	if a := in.GetAbort(); a != nil {
 		out.Abort = &faultv3.FaultAbort{
-			ErrorType: &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())}, Percentage: percentage(a.GetPercentage()), //nolint:gosec // a status
+			ErrorType: &faultv3.FaultAbort_HttpStatus{HttpStatus: uint32(a.GetHttpStatus())}, Percentage: fractionalPercent(a.GetPercentage()), //nolint:gosec // a status
 		}
 	}
 	return out
 }
 
 // percentage is a share of requests; all of them unless something else is said.
-func percentage(p *networkingv1.Percent) *typev3.FractionalPercent {
+func fractionalPercent(p *networkingv1.Percent) *typev3.FractionalPercent {
 	const million = 10_000 // of it, for each per cent
 	value := 100.0
 	if p != nil {

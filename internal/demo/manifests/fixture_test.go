@@ -13,7 +13,7 @@ var update = flag.Bool("update", false, "rewrite the expected output in testdata
 
 // In testdata/*.txt each section `-- name --` is a file of manifests that is added to base.yaml, and `>` lines after it say what
 // became of it: the error, or what the mesh is. Every section is a case of its own.
-func TestFixtures(t *testing.T) {
+func TestLoadFixtures(t *testing.T) {
 	base, err := os.ReadFile("testdata/base.yaml")
 	if err != nil {
 		t.Fatal(err)
@@ -50,7 +50,7 @@ func TestFixtures(t *testing.T) {
 				if err != nil {
 					result = err.Error()
 				} else {
-					result = describe(mesh)
+					result = describeMesh(mesh)
 				}
 				for line := range strings.Lines(result + "\n") {
 					out.WriteString("> " + line)
@@ -67,7 +67,7 @@ func TestFixtures(t *testing.T) {
 	}
 }
 
-func describe(m *Mesh) string {
+func describeMesh(m *Mesh) string {
 	var out []string
 	for _, s := range m.Services {
 		line := fmt.Sprintf("service %s %s", s.Host(), s.VIP)
@@ -75,12 +75,12 @@ func describe(m *Mesh) string {
 			p := &s.Ports[i]
 			line += fmt.Sprintf(" %d/%d", p.Number, p.Protocol)
 			for _, pod := range m.Endpoints(s) {
-				line += fmt.Sprintf(" %s:%d", pod.Name, p.Target(pod))
+				line += fmt.Sprintf(" %s:%d", pod.Name, p.TargetPort(pod))
 			}
 		}
 		out = append(out, line)
 	}
-	for _, s := range m.Direct {
+	for _, s := range m.DirectServices {
 		out = append(out, "direct "+s.Host())
 	}
 	for _, p := range m.Pods {

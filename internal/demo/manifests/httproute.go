@@ -106,7 +106,7 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 		out.Matches = []Match{{}}
 	}
 	for i := range out.Matches {
-		if err := out.Matches[i].check(); err != nil {
+		if err := out.Matches[i].validate(); err != nil {
 			return out, d.Errorf(fmt.Sprintf("%s.matches[%d]", path, i), "%v", err)
 		}
 	}
@@ -118,7 +118,7 @@ func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule
 		case "ExternalAuth", "ExtensionRef":
 			return out, d.Errorf(at, cannotSkip)
 		default:
-			if err := f.check(); err != nil {
+			if err := f.validate(); err != nil {
 				return out, d.Errorf(at, "%v", err)
 			}
 			out.Filters = append(out.Filters, f)
@@ -182,7 +182,7 @@ func convertTimeoutsAndRetries(d *document, path string, in *routeRule, out *Rul
 	return failure
 }
 
-func (m *Match) check() error {
+func (m *Match) validate() error {
 	if p := m.Path; p != nil {
 		p.Type = cmp.Or(p.Type, "PathPrefix")
 		if !slices.Contains([]string{"Exact", "PathPrefix", "RegularExpression"}, p.Type) {
@@ -192,18 +192,18 @@ func (m *Match) check() error {
 			return fmt.Errorf("path.value: %q must start with /", p.Value)
 		}
 	}
-	for what, list := range map[string][]ValueMatch{"headers": m.Headers, "queryParams": m.Query} {
+	for field, list := range map[string][]ValueMatch{"headers": m.Headers, "queryParams": m.Query} {
 		for i := range list {
 			v := &list[i]
 			if v.Type = cmp.Or(v.Type, "Exact"); v.Type != "Exact" && v.Type != "RegularExpression" || v.Name == "" {
-				return fmt.Errorf("%s[%d]: name is required, and type must be Exact or RegularExpression", what, i)
+				return fmt.Errorf("%s[%d]: name is required, and type must be Exact or RegularExpression", field, i)
 			}
 		}
 	}
 	return nil
 }
 
-func (f *Filter) check() error {
+func (f *Filter) validate() error {
 	set := map[string]bool{"RequestHeaderModifier": f.Request != nil, "ResponseHeaderModifier": f.Response != nil,
 		"RequestRedirect": f.Redirect != nil, "URLRewrite": f.Rewrite != nil}
 	if _, ok := set[f.Type]; !ok {

@@ -48,7 +48,7 @@ func ReadPath(root string) ([]File, error) {
 		if err != nil {
 			return err
 		}
-		if b, err = manifest.Text(b); err != nil {
+		if b, err = manifest.DecodeText(b); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
 		name, err := filepath.Rel(root, path)
@@ -78,13 +78,13 @@ type document struct {
 
 // reader collects what the documents say before it is put together.
 type reader struct {
-	mesh       Mesh
-	namespaces map[string]map[string]string // labels
-	services   []loadedService
-	pods       []*Pod
-	policies   *manifest.Set
-	warnings   warnings
-	madeUp     bool // the mesh is the demo's, with what a user has added
+	mesh         Mesh
+	namespaces   map[string]map[string]string // labels
+	services     []loadedService
+	pods         []*Pod
+	policies     *manifest.Set
+	warnings     warnings
+	usesDefaults bool // the mesh is the demo's, with what a user has added
 }
 
 // Load reads the manifests. The error lists all that is wrong.
@@ -118,7 +118,7 @@ func (r *reader) parseFiles(files []File) (documents []*document, sources []mani
 	positions := map[string]int{}
 	for i := range files {
 		f := &files[i]
-		r.madeUp = r.madeUp || f.Demo
+		r.usesDefaults = r.usesDefaults || f.Demo
 		source := manifest.Source{Name: f.Name, Data: f.Data}
 		resources, err := manifest.ReadResources(source)
 		errs = append(errs, err)
@@ -183,7 +183,7 @@ func (r *reader) readObject(d *document) error {
 	case d.Kind == "":
 		return d.Errorf("", "not a Kubernetes object")
 	case read == nil && d.Kind != "PeerAuthentication" && d.Group() == "security.istio.io",
-		read == nil && d.Kind != "AuthorizationPolicy" && manifest.Nearest(d.Kind, []string{"AuthorizationPolicy"}) != "":
+		read == nil && d.Kind != "AuthorizationPolicy" && manifest.SuggestName(d.Kind, []string{"AuthorizationPolicy"}) != "":
 		return d.Errorf("kind", "unknown kind; expected AuthorizationPolicy, RequestAuthentication or PeerAuthentication")
 	case read == nil && d.Kind == "Gateway":
 		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
@@ -207,10 +207,10 @@ func (r *reader) finish() error {
 	if r.mesh.Waypoint.Name == "" {
 		return errNoWaypoint
 	}
-	if err := r.placeServices(); err != nil {
+	if err := r.resolveServices(); err != nil {
 		return err
 	}
-	r.placePods()
+	r.assignPodIPs()
 	for _, route := range r.mesh.Routes {
 		r.checkRoute(route)
 	}
@@ -221,7 +221,7 @@ func (r *reader) finish() error {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	r.mesh.Accounts = slices.Compact(r.mesh.Accounts)
-	r.addClients()
+	r.addClientPods()
 	if err := errors.Join(r.checkPolicies()...); err != nil {
 		return err
 	}

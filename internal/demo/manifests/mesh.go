@@ -23,10 +23,10 @@ type Mesh struct {
 	// Services that go through the waypoint, by namespace and name.
 	Services []*Service
 	// Direct are Services without a waypoint, which nothing of the demo leads to.
-	Direct   []*Service
-	Pods     []*Pod
-	Accounts []Account // all that are mentioned, sorted
-	Policies []istio.Policy
+	DirectServices []*Service
+	Pods           []*Pod
+	Accounts       []Account // all that are mentioned, sorted
+	Policies       []istio.Policy
 	// Authentications are the RequestAuthentications. Their issuers have no keys here: the demo signs tokens itself.
 	Authentications  []istio.RequestAuthentication
 	Routes           []*Route
@@ -83,10 +83,10 @@ type Port struct {
 }
 
 // Target is the port of a pod that a service port leads to, 0 when the pod has none of that name.
-func (p *Port) Target(pod *Pod) uint16 {
+func (p *Port) TargetPort(pod *Pod) uint16 {
 	switch {
 	case p.targetName != "":
-		return pod.Ports[p.targetName]
+		return pod.NamedPorts[p.targetName]
 	case p.targetNumber != 0:
 		return p.targetNumber
 	}
@@ -112,9 +112,9 @@ type Pod struct {
 	Labels          map[string]string
 	Account         Account
 	Workload        string            // name of the Deployment, or of the pod
-	Deployment      bool              // what Workload names
-	Ports           map[string]uint16 // container ports that have a name
-	Listens         []uint16          // container ports; none: not declared
+	InDeployment    bool              // what Workload names
+	NamedPorts      map[string]uint16 // container ports that have a name
+	ContainerPorts  []uint16          // container ports; none: not declared
 	HBONE           bool              // false: label istio.io/dataplane-mode: none
 
 	ztunnelRules authz.Chain
@@ -126,20 +126,20 @@ func (p *Pod) Canonical() (service, revision string) {
 		firstLabel(p.Labels, "latest", "service.istio.io/canonical-revision", "app.kubernetes.io/version", "version")
 }
 
-func firstLabel(labels map[string]string, otherwise string, keys ...string) string {
+func firstLabel(labels map[string]string, fallback string, keys ...string) string {
 	for _, k := range keys {
 		if v := labels[k]; v != "" {
 			return v
 		}
 	}
-	return otherwise
+	return fallback
 }
 
 // Endpoints are the pods that a service selects.
 func (m *Mesh) Endpoints(s *Service) []*Pod {
 	var out []*Pod
 	for _, p := range m.Pods {
-		if p.Namespace == s.Namespace && len(s.Selector) > 0 && selects(s.Selector, p.Labels) {
+		if p.Namespace == s.Namespace && len(s.Selector) > 0 && matchesSelector(s.Selector, p.Labels) {
 			out = append(out, p)
 		}
 	}
@@ -148,10 +148,10 @@ func (m *Mesh) Endpoints(s *Service) []*Pod {
 
 // SelectPods returns the pods that have all the given labels.
 func SelectPods(pods []*Pod, labels map[string]string) []*Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !selects(labels, p.Labels) })
+	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !matchesSelector(labels, p.Labels) })
 }
 
-func selects(selector, labels map[string]string) bool {
+func matchesSelector(selector, labels map[string]string) bool {
 	for k, v := range selector {
 		if labels[k] != v {
 			return false
@@ -173,7 +173,7 @@ func (m *Mesh) Service(namespace, name string) *Service {
 // RouteBackend returns the Service that a route names as a backend, or nil if it
 // does not exist. A backend does not need to use the waypoint.
 func (m *Mesh) RouteBackend(b Backend) *Service {
-	for _, s := range slices.Concat(m.Services, m.Direct) {
+	for _, s := range slices.Concat(m.Services, m.DirectServices) {
 		if s.Namespace == b.Namespace && s.Name == b.Name {
 			return s
 		}
@@ -182,7 +182,7 @@ func (m *Mesh) RouteBackend(b Backend) *Service {
 }
 
 // Backends finds the pods of Services by name, <name> or <name>.<namespace>, and returns the addresses given for them by pod.
-func (m *Mesh) Backends(byName map[string]string) (map[netip.Addr]string, error) {
+func (m *Mesh) BackendsByPodIP(byName map[string]string) (map[netip.Addr]string, error) {
 	out := map[netip.Addr]string{}
 	for name, address := range byName {
 		found := false

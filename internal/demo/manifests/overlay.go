@@ -267,7 +267,7 @@ func (o *overlay) generateMissing() []byte {
 	selectorLabels := map[string]map[string]string{}
 	for _, s := range o.selectors {
 		name := firstLabel(s.labels, "", "app", "app.kubernetes.io/name")
-		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool { return p.namespace == s.namespace && selects(s.labels, p.labels) }) {
+		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool { return p.namespace == s.namespace && matchesSelector(s.labels, p.labels) }) {
 			o.services = append(o.services, objectRef{Name: name, Namespace: s.namespace})
 			selectorLabels[serviceKey(s.namespace, name)] = s.labels
 		}

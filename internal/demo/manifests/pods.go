@@ -17,7 +17,7 @@ func (r *reader) readPods(d *document) error {
 	switch {
 	case err != nil:
 		return err
-	case !selects(info.MatchLabels, info.Labels):
+	case !matchesSelector(info.MatchLabels, info.Labels):
 		return d.Errorf("spec.selector.matchLabels", "does not match the labels in spec.template")
 	case info.Replicas < 0:
 		return d.Errorf("spec.replicas", "must not be negative")
@@ -26,20 +26,20 @@ func (r *reader) readPods(d *document) error {
 	}
 	for i := range min(info.Replicas, maxReplicas) {
 		p := &Pod{
-			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, Workload: d.Name, Deployment: d.Kind != "Pod",
-			Ports: map[string]uint16{}, Account: Account{d.Namespace, info.ServiceAccount},
+			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, Workload: d.Name, InDeployment: d.Kind != "Pod",
+			NamedPorts: map[string]uint16{}, Account: Account{d.Namespace, info.ServiceAccount},
 			HBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
 		}
-		if p.Deployment {
+		if p.InDeployment {
 			p.Name = fmt.Sprintf("%s-%d", d.Name, i)
 		}
 		for _, port := range info.Ports {
 			if port.Protocol != "" && port.Protocol != "TCP" {
 				continue // it goes around every waypoint
 			}
-			p.Listens = append(p.Listens, port.Port)
+			p.ContainerPorts = append(p.ContainerPorts, port.Port)
 			if port.Name != "" {
-				p.Ports[port.Name] = port.Port
+				p.NamedPorts[port.Name] = port.Port
 			}
 		}
 		r.pods = append(r.pods, p)
@@ -47,23 +47,23 @@ func (r *reader) readPods(d *document) error {
 	return nil
 }
 
-const dataplaneMode = "istio.io/dataplane-mode"
+const dataplaneModeLabel = "istio.io/dataplane-mode"
 
 // placePods gives addresses. In the demo's cluster every pod is in the mesh unless its label says none.
-func (r *reader) placePods() {
+func (r *reader) assignPodIPs() {
 	slices.SortFunc(r.pods, func(a, b *Pod) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
 	taken := map[netip.Addr]bool{}
 	for _, p := range r.pods {
-		p.IP = pick(podRange, p.Namespace+"/"+p.Name, taken)
-		p.HBONE = p.HBONE && cmp.Or(p.Labels[dataplaneMode], r.namespaces[p.Namespace][dataplaneMode]) != "none"
+		p.IP = allocateIP(podRange, p.Namespace+"/"+p.Name, taken)
+		p.HBONE = p.HBONE && cmp.Or(p.Labels[dataplaneModeLabel], r.namespaces[p.Namespace][dataplaneModeLabel]) != "none"
 	}
 	r.mesh.Pods = r.pods
 }
 
 // addClients makes a pod for each service account that has none, so that it can call.
-func (r *reader) addClients() {
+func (r *reader) addClientPods() {
 	taken, has := map[netip.Addr]bool{}, map[Account]bool{}
 	for _, p := range r.mesh.Pods {
 		taken[p.IP], has[p.Account] = true, true
@@ -82,7 +82,7 @@ func NewClient(a Account) *Pod { return newClientPod(a, extraClientRange, map[ne
 
 func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
 	return &Pod{
-		Namespace: a.Namespace, Name: a.Name + "-client", IP: pick(addresses, a.String()+"-client", taken), Account: a, Workload: a.Name,
+		Namespace: a.Namespace, Name: a.Name + "-client", IP: allocateIP(addresses, a.String()+"-client", taken), Account: a, Workload: a.Name,
 		Labels: map[string]string{"app": a.Name}, HBONE: true,
 	}
 }

@@ -19,7 +19,7 @@ import (
 // would change a decision.
 func (r *reader) readPolicies(sources []manifest.Source) error {
 	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
-	set, err := manifest.Read(sources, manifest.Options{Only: only})
+	set, err := manifest.Read(sources, manifest.Options{OnlyKinds: only})
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (r *reader) checkPolicies() []error {
 		}
 	}
 	for _, a := range r.mesh.Authentications {
-		if len(manifest.RefsIn(a.Namespace, a.Spec)) == 0 {
+		if len(manifest.TargetRefsIn(a.Namespace, a.Spec)) == 0 {
 			r.warnings.add("RequestAuthentication "+a.Namespace+"/"+a.Name,
 				"not enforced because it has no targetRefs, and ztunnel does not verify tokens")
 		}
@@ -68,10 +68,10 @@ func (r *reader) checkPolicies() []error {
 func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
 	if err := p.Validate(istio.Newest); err != nil {
-		return r.policies.Locate(err)
+		return r.policies.LocateErrors(err)
 	}
 	targets, unenforced := []istio.Target{waypoint}, "it does not target the waypoint or a Service that uses it"
-	if len(manifest.Refs(&p)) == 0 {
+	if len(manifest.TargetRefs(&p)) == 0 {
 		targets, unenforced = nil, "it selects no pod in the mesh"
 		for _, pod := range r.mesh.Pods {
 			if t := ztunnelTarget(pod); pod.HBONE && (p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
@@ -87,11 +87,11 @@ func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
 	}
 	rules, err := istio.Compile([]istio.Policy{p}, targets[0])
 	if err != nil {
-		return r.policies.Locate(err)
+		return r.policies.LocateErrors(err)
 	}
 	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
 		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides whether requests are allowed",
-			r.policies.Policy(p.Namespace, p.Name).At("spec.action"), name, p.Spec.GetProvider().GetName())
+			r.policies.Policy(p.Namespace, p.Name).PlaceOf("spec.action"), name, p.Spec.GetProvider().GetName())
 	}
 	for _, s := range rules.Skipped {
 		if s.Why == "targets other resources" {
@@ -123,7 +123,7 @@ func (r *reader) compileZtunnelPolicies() error {
 		}
 		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
 		if err != nil {
-			return r.policies.Locate(err)
+			return r.policies.LocateErrors(err)
 		}
 		if pod.ztunnelRules, err = rules.Chain(); err != nil {
 			return err
@@ -133,7 +133,7 @@ func (r *reader) compileZtunnelPolicies() error {
 	for _, s := range r.mesh.Services {
 		for _, pod := range r.mesh.Endpoints(s) {
 			for _, port := range s.Ports {
-				if !pod.Allows(waypoint.Principal(), WaypointIP, port.Target(pod)) {
+				if !pod.Allows(waypoint.Principal(), WaypointIP, port.TargetPort(pod)) {
 					r.warnings.add("Service "+s.Namespace+"/"+s.Name, "requests fail with 503 because ztunnel denies the waypoint's "+
 						"connections to its pods. Policies without targetRefs see the waypoint's identity, not the client's, "+
 						"and must allow the principal %s/ns/%s/sa/%s", TrustDomain, waypoint.Namespace, waypoint.Name)

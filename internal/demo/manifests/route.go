@@ -33,8 +33,8 @@ type Rule struct {
 	// Retries is nil for Istio's default retry policy.
 	Retries *networkingv1.HTTPRetry
 	// Fault and Direct are a VirtualService's.
-	Fault  *networkingv1.HTTPFaultInjection
-	Direct *networkingv1.HTTPDirectResponse
+	Fault          *networkingv1.HTTPFaultInjection
+	DirectResponse *networkingv1.HTTPDirectResponse
 }
 
 // Match is what a request has to look like; all parts have to hold.

@@ -19,7 +19,7 @@ var (
 	extraClientRange = netip.MustParsePrefix("10.246.0.0/16")
 )
 
-const useWaypoint = "istio.io/use-waypoint"
+const useWaypointLabel = "istio.io/use-waypoint"
 
 type loadedService struct {
 	*Service
@@ -55,7 +55,7 @@ func (r *reader) readService(d *document) error {
 		if p.Port == 0 {
 			return d.Errorf(fmt.Sprintf("spec.ports[%d].port", i), "missing")
 		}
-		s.Ports = append(s.Ports, Port{p.Name, p.Port, protocolOf(p), p.TargetPort, p.TargetPortName})
+		s.Ports = append(s.Ports, Port{p.Name, p.Port, portProtocol(p), p.TargetPort, p.TargetPortName})
 	}
 	r.services = append(r.services, loadedService{s, d})
 	return nil
@@ -63,7 +63,7 @@ func (r *reader) readService(d *document) error {
 
 // protocolOf is Istio's rule: appProtocol, else the part of the name before the first dash. What is not known there is looked
 // for in the bytes, save for the well-known ports of protocols in which the server speaks first.
-func protocolOf(p manifest.ServicePortInfo) Protocol {
+func portProtocol(p manifest.ServicePortInfo) Protocol {
 	name := p.AppProtocol
 	switch name {
 	case "kubernetes.io/h2c":
@@ -95,7 +95,7 @@ func protocolOf(p manifest.ServicePortInfo) Protocol {
 }
 
 // placeServices gives addresses and finds out which services use the waypoint.
-func (r *reader) placeServices() error {
+func (r *reader) resolveServices() error {
 	slices.SortFunc(r.services, func(a, b loadedService) int {
 		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
 	})
@@ -107,45 +107,45 @@ func (r *reader) placeServices() error {
 		taken[s.VIP] = true
 	}
 	// Manifests often leave the label to "istioctl waypoint apply --enroll-namespace".
-	enrollAll := r.madeUp || !slices.ContainsFunc(r.services, func(s loadedService) bool {
-		label := cmp.Or(s.doc.Labels[useWaypoint], r.namespaces[s.Namespace][useWaypoint])
+	enrollAll := r.usesDefaults || !slices.ContainsFunc(r.services, func(s loadedService) bool {
+		label := cmp.Or(s.doc.Labels[useWaypointLabel], r.namespaces[s.Namespace][useWaypointLabel])
 		return label != "" && label != "none"
 	})
-	if enrollAll && !r.madeUp {
+	if enrollAll && !r.usesDefaults {
 		w := r.mesh.Waypoint
-		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name, "no Service or Namespace has the label %s, so the demo uses this waypoint for all Services", useWaypoint)
+		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name, "no Service or Namespace has the label %s, so the demo uses this waypoint for all Services", useWaypointLabel)
 	}
 	for _, s := range r.services {
 		if !s.VIP.IsValid() {
-			s.VIP = pick(serviceRange, s.Namespace+"/"+s.Name, taken)
+			s.VIP = allocateIP(serviceRange, s.Namespace+"/"+s.Name, taken)
 		}
 		labels := s.doc.Labels
-		waypoint, own := labels[useWaypoint]
+		waypoint, own := labels[useWaypointLabel]
 		ns := labels["istio.io/use-waypoint-namespace"]
 		if !own {
-			waypoint, ns = r.namespaces[s.Namespace][useWaypoint], r.namespaces[s.Namespace]["istio.io/use-waypoint-namespace"]
+			waypoint, ns = r.namespaces[s.Namespace][useWaypointLabel], r.namespaces[s.Namespace]["istio.io/use-waypoint-namespace"]
 		}
 		s.Demo = s.doc.file.Demo
 		switch w := r.mesh.Waypoint; {
 		case enrollAll && waypoint != "none":
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		case waypoint == "" || waypoint == "none":
-			r.mesh.Direct = append(r.mesh.Direct, s.Service)
+			r.mesh.DirectServices = append(r.mesh.DirectServices, s.Service)
 		case waypoint == w.Name && cmp.Or(ns, s.Namespace) == w.Namespace:
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		default:
 			r.warnf(s.doc, "cannot be called because it uses the waypoint %s/%s, which the demo does not run", cmp.Or(ns, s.Namespace), waypoint)
-			r.mesh.Direct = append(r.mesh.Direct, s.Service)
+			r.mesh.DirectServices = append(r.mesh.DirectServices, s.Service)
 		}
 	}
 	if len(r.mesh.Services) == 0 {
-		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s", useWaypoint, r.mesh.Waypoint.Name)
+		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s", useWaypointLabel, r.mesh.Waypoint.Name)
 	}
 	return nil
 }
 
 // pick takes an address by name, and the next one when it is taken.
-func pick(from netip.Prefix, name string, taken map[netip.Addr]bool) netip.Addr {
+func allocateIP(from netip.Prefix, name string, taken map[netip.Addr]bool) netip.Addr {
 	h := fnv.New32a()
 	_, _ = h.Write([]byte(name)) // a hash does not fail
 	base := from.Addr().As4()

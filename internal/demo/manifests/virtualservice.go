@@ -85,14 +85,14 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		at := fmt.Sprintf("%s.match[%d]", path, i)
 		other := otherFields(m, "name", "uri", "method", "scheme", "authority", "headers", "withoutHeaders", "queryParams",
 			"ignoreUriCase", "port", "gateways", "statPrefix")
-		if slices.ContainsFunc(keys(m.GetHeaders()), func(name string) bool { return strings.HasPrefix(name, "@") }) {
+		if slices.ContainsFunc(sortedKeys(m.GetHeaders()), func(name string) bool { return strings.HasPrefix(name, "@") }) {
 			other = append(other, "headers") // a match on JWT claims
 		}
 		switch {
 		case !appliesToMesh(m.GetGateways()):
 			r.warnf(d, "%s is skipped because it applies only to a gateway", at)
 		case len(other) == 0:
-			out.Matches = append(out.Matches, httpMatch(m))
+			out.Matches = append(out.Matches, convertHTTPMatch(m))
 		case len(in.GetRoute()) == 0 || in.GetFault().GetAbort() != nil:
 			// The rule keeps requests from reaching the backend.
 			return out, d.Errorf(at+"."+other[0], cannotSkip)
@@ -113,7 +113,7 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		})
 	}
 	if h := in.GetHeaders(); h != nil {
-		out.Filters = append(out.Filters, Filter{Request: modifier(h.GetRequest())}, Filter{Response: modifier(h.GetResponse())})
+		out.Filters = append(out.Filters, Filter{Request: convertHeaderOperations(h.GetRequest())}, Filter{Response: convertHeaderOperations(h.GetResponse())})
 	}
 	if w := in.GetRewrite(); w != nil {
 		r.skipOtherFields(d, path+".rewrite", w, "uri", "authority")
@@ -131,28 +131,28 @@ func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTP
 		}
 		out.Filters = append(out.Filters, Filter{Redirect: redirect})
 	}
-	out.Fault, out.Direct = in.GetFault(), in.GetDirectResponse()
+	out.Fault, out.DirectResponse = in.GetFault(), in.GetDirectResponse()
 	return out, nil
 }
 
-func modifier(h *networkingv1.Headers_HeaderOperations) *HeaderModifier {
+func convertHeaderOperations(h *networkingv1.Headers_HeaderOperations) *HeaderModifier {
 	if h == nil {
 		return nil
 	}
 	out := &HeaderModifier{Remove: h.GetRemove()}
-	for _, name := range keys(h.GetSet()) {
+	for _, name := range sortedKeys(h.GetSet()) {
 		out.Set = append(out.Set, Header{name, h.GetSet()[name]})
 	}
-	for _, name := range keys(h.GetAdd()) {
+	for _, name := range sortedKeys(h.GetAdd()) {
 		out.Add = append(out.Add, Header{name, h.GetAdd()[name]})
 	}
 	return out
 }
 
-func httpMatch(in *networkingv1.HTTPMatchRequest) Match {
+func convertHTTPMatch(in *networkingv1.HTTPMatchRequest) Match {
 	out := Match{IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
 	if u := in.GetUri(); u != nil {
-		kind, value := matched(u)
+		kind, value := convertStringMatch(u)
 		if kind == "Prefix" {
 			kind = "TextPrefix" // /ab matches /abc, unlike a PathPrefix
 		}
@@ -170,15 +170,15 @@ func httpMatch(in *networkingv1.HTTPMatchRequest) Match {
 // valueMatches converts string matches by name, sorted by name.
 func valueMatches(byName map[string]*networkingv1.StringMatch) []ValueMatch {
 	var out []ValueMatch
-	for _, name := range keys(byName) {
-		kind, value := matched(byName[name])
+	for _, name := range sortedKeys(byName) {
+		kind, value := convertStringMatch(byName[name])
 		out = append(out, ValueMatch{kind, name, value})
 	}
 	return out
 }
 
 // matched is the kind and the value of a match. One without a value asks that there is one.
-func matched(m *networkingv1.StringMatch) (kind, value string) {
+func convertStringMatch(m *networkingv1.StringMatch) (kind, value string) {
 	switch x := m.GetMatchType().(type) {
 	case *networkingv1.StringMatch_Exact:
 		return "Exact", x.Exact
@@ -191,4 +191,4 @@ func matched(m *networkingv1.StringMatch) (kind, value string) {
 }
 
 // keys are the keys of a map, in one order.
-func keys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

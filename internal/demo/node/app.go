@@ -15,49 +15,49 @@ import (
 )
 
 // app is the program of a pod: Istio's helloworld for HTTP, with TLS or without, an echo of lines for anything else.
-type app struct {
+type podApp struct {
 	version, instance string
 	backend           string // the address of a program that runs already, in place of ours
-	secure            *tls.Config
+	tlsConfig         *tls.Config
 	listener          net.Listener
-	conns             *handed
+	httpConns         *handoffListener
 	server            *http.Server
 }
 
-func newApp(p *manifests.Pod, backend string, secure *tls.Config) (*app, error) {
+func newPodApp(p *manifests.Pod, backend string, tlsConfig *tls.Config) (*podApp, error) {
 	if backend != "" {
 		_, version := p.Canonical()
-		return &app{instance: p.Name, version: version, backend: backend}, nil
+		return &podApp{instance: p.Name, version: version, backend: backend}, nil
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return nil, err
 	}
-	a := &app{instance: p.Name, secure: secure, listener: l, conns: &handed{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()}}
+	a := &podApp{instance: p.Name, tlsConfig: tlsConfig, listener: l, httpConns: &handoffListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()}}
 	_, a.version = p.Canonical()
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
 	a.server = &http.Server{Handler: a, Protocols: protocols, ReadHeaderTimeout: time.Minute}
-	go func() { _ = a.server.Serve(a.conns) }() // ends with close
-	go a.accept()
+	go func() { _ = a.server.Serve(a.httpConns) }() // ends with close
+	go a.acceptLoop()
 	return a, nil
 }
 
 // is tells whether the program would be the same for a pod.
-func (a *app) is(p *manifests.Pod, backend string) bool {
+func (a *podApp) matches(p *manifests.Pod, backend string) bool {
 	_, version := p.Canonical()
 	return a.backend == backend && a.instance == p.Name && a.version == version
 }
 
-func (a *app) addr() string {
+func (a *podApp) addr() string {
 	if a.backend != "" {
 		return a.backend
 	}
 	return a.listener.Addr().String()
 }
 
-func (a *app) close() {
+func (a *podApp) close() {
 	if a.backend != "" {
 		return
 	}
@@ -65,35 +65,35 @@ func (a *app) close() {
 	_ = a.server.Close()
 }
 
-func (a *app) accept() {
+func (a *podApp) acceptLoop() {
 	for {
 		c, err := a.listener.Accept()
 		if err != nil {
 			return
 		}
-		go a.serve(c)
+		go a.serveConn(c)
 	}
 }
 
 // tlsHandshake is the first byte of a TLS connection (RFC 8446, 5.1).
-const tlsHandshake = 22
+const tlsHandshakeRecordType = 22
 
 // serve hands a connection that begins like HTTP to the HTTP server, and echoes the lines of any other.
-func (a *app) serve(c net.Conn) {
+func (a *podApp) serveConn(c net.Conn) {
 	r := bufio.NewReader(c)
 	first, err := r.Peek(3)
 	if err != nil {
 		_ = c.Close() // closed without a word
 		return
 	}
-	p := &peeked{Conn: c, r: r}
-	if first[0] == tlsHandshake {
-		a.conns.hand(tls.Server(p, a.secure))
+	p := &peekedConn{Conn: c, r: r}
+	if first[0] == tlsHandshakeRecordType {
+		a.httpConns.handOff(tls.Server(p, a.tlsConfig))
 		return
 	}
 	for _, m := range []string{"GET", "HEA", "POS", "PUT", "DEL", "CON", "OPT", "TRA", "PAT", "PRI"} {
 		if string(first) == m {
-			a.conns.hand(p)
+			a.httpConns.handOff(p)
 			return
 		}
 	}
@@ -113,7 +113,7 @@ func (a *app) serve(c net.Conn) {
 const InstanceHeader = "X-Hello-Instance"
 
 // ServeHTTP answers as Istio's helloworld does. On other paths than /hello it also says what it saw, to show what a route did.
-func (a *app) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (a *podApp) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set(InstanceHeader, a.instance)
 	fmt.Fprintf(w, "Hello version: %s, instance: %s\n", a.version, a.instance)
 	if r.URL.Path == "/hello" {
@@ -127,22 +127,22 @@ func (a *app) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-type peeked struct {
+type peekedConn struct {
 	net.Conn
 	r *bufio.Reader
 }
 
-func (p *peeked) Read(b []byte) (int, error) { return p.r.Read(b) }
+func (p *peekedConn) Read(b []byte) (int, error) { return p.r.Read(b) }
 
 // handed is a listener for connections that somebody else accepted.
-type handed struct {
+type handoffListener struct {
 	conns  chan net.Conn
 	closed chan struct{}
 	once   sync.Once
 	addr   net.Addr
 }
 
-func (h *handed) hand(c net.Conn) {
+func (h *handoffListener) handOff(c net.Conn) {
 	select {
 	case h.conns <- c:
 	case <-h.closed:
@@ -150,7 +150,7 @@ func (h *handed) hand(c net.Conn) {
 	}
 }
 
-func (h *handed) Accept() (net.Conn, error) {
+func (h *handoffListener) Accept() (net.Conn, error) {
 	select {
 	case c := <-h.conns:
 		return c, nil
@@ -159,9 +159,9 @@ func (h *handed) Accept() (net.Conn, error) {
 	}
 }
 
-func (h *handed) Close() error {
+func (h *handoffListener) Close() error {
 	h.once.Do(func() { close(h.closed) })
 	return nil
 }
 
-func (h *handed) Addr() net.Addr { return h.addr }
+func (h *handoffListener) Addr() net.Addr { return h.addr }

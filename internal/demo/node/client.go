@@ -22,10 +22,10 @@ type Client struct {
 	network *Network
 
 	mu    sync.Mutex
-	conns map[key]*h2.Conn
+	conns map[connKey]*h2.Conn
 }
 
-type key struct {
+type connKey struct {
 	source   manifests.Account
 	ip       netip.Addr
 	waypoint netip.AddrPort
@@ -33,20 +33,20 @@ type key struct {
 
 // NewClient makes a client node.
 func NewClient(authority *ca.CA, network *Network) *Client {
-	return &Client{ca: authority, network: network, conns: map[key]*h2.Conn{}}
+	return &Client{ca: authority, network: network, conns: map[connKey]*h2.Conn{}}
 }
 
 // Tunnel opens a CONNECT from a pod to a target (VIP:port) through the waypoint at an address, which has to prove an identity.
 func (c *Client) Tunnel(ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string) (net.Conn, error) {
-	k := key{from.Account, from.IP, waypoint}
+	k := connKey{from.Account, from.IP, waypoint}
 	for try := 0; ; try++ {
-		conn, err := c.conn(ctx, k, identity)
+		conn, err := c.connFor(ctx, k, identity)
 		if err != nil {
 			return nil, fmt.Errorf("cannot connect to the waypoint: %w", err)
 		}
 		stream, err := conn.Open()
 		if err != nil { // it ended, or has all the streams that it may have
-			c.forget(k, conn)
+			c.removeConn(k, conn)
 			if try == 0 {
 				continue
 			}
@@ -61,7 +61,7 @@ func (c *Client) Tunnel(ctx context.Context, from *manifests.Pod, waypoint netip
 	}
 }
 
-func (c *Client) conn(ctx context.Context, k key, identity string) (*h2.Conn, error) {
+func (c *Client) connFor(ctx context.Context, k connKey, identity string) (*h2.Conn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
@@ -83,7 +83,7 @@ func (c *Client) conn(ctx context.Context, k key, identity string) (*h2.Conn, er
 	return conn, nil
 }
 
-func (c *Client) forget(k key, conn *h2.Conn) {
+func (c *Client) removeConn(k connKey, conn *h2.Conn) {
 	c.mu.Lock()
 	if c.conns[k] == conn {
 		delete(c.conns, k)

@@ -28,15 +28,15 @@ type Destination struct {
 	log     *slog.Logger
 
 	mu   sync.Mutex
-	pods map[netip.Addr]*running
+	pods map[netip.Addr]*runningPod
 }
 
 // running is a pod at work.
-type running struct {
-	pod    *manifests.Pod
-	app    *app
-	tunnel *hbone.Acceptor
-	stop   context.CancelFunc
+type runningPod struct {
+	pod      *manifests.Pod
+	app      *podApp
+	acceptor *hbone.Acceptor
+	stop     context.CancelFunc
 
 	mu sync.Mutex
 	// current is the pod from the latest manifests, which has the current policies.
@@ -53,7 +53,7 @@ type tunnelPeer struct {
 
 // admit reports whether the pod's policies allow the tunnel, and tracks it if
 // they do.
-func (r *running) admit(s *h2.Stream, peer tunnelPeer) bool {
+func (r *runningPod) admit(s *h2.Stream, peer tunnelPeer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// The waypoint is the only client of the demo's pods.
@@ -64,7 +64,7 @@ func (r *running) admit(s *h2.Stream, peer tunnelPeer) bool {
 	return true
 }
 
-func (r *running) untrack(s *h2.Stream) {
+func (r *runningPod) untrack(s *h2.Stream) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.open, s)
@@ -72,7 +72,7 @@ func (r *running) untrack(s *h2.Stream) {
 
 // updatePolicies applies the policies of p. Like ztunnel, it resets the open
 // tunnels that they deny.
-func (r *running) updatePolicies(p *manifests.Pod) {
+func (r *runningPod) updatePolicies(p *manifests.Pod) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.current = p
@@ -85,7 +85,7 @@ func (r *running) updatePolicies(p *manifests.Pod) {
 
 // NewDestination makes a destination node without pods.
 func NewDestination(authority *ca.CA, network *Network, log *slog.Logger) *Destination {
-	return &Destination{ca: authority, network: network, log: log, pods: map[netip.Addr]*running{}}
+	return &Destination{ca: authority, network: network, log: log, pods: map[netip.Addr]*runningPod{}}
 }
 
 // Sync starts and stops pods until those of the list run. backends are programs that run already, as host:port, by the address of the pod whose they are.
@@ -96,13 +96,13 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 	for _, p := range pods {
 		wanted[p.IP] = true
 		if r := d.pods[p.IP]; r != nil {
-			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE && slices.Equal(r.pod.Listens, p.Listens) && r.app.is(p, backends[p.IP]) {
+			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE && slices.Equal(r.pod.ContainerPorts, p.ContainerPorts) && r.app.matches(p, backends[p.IP]) {
 				r.updatePolicies(p)
 				continue
 			}
-			d.end(r)
+			d.stopPod(r)
 		}
-		r, err := d.start(p, backends[p.IP])
+		r, err := d.startPod(p, backends[p.IP])
 		if err != nil {
 			return fmt.Errorf("pod %s/%s: %w", p.Namespace, p.Name, err)
 		}
@@ -110,7 +110,7 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 	}
 	for ip, r := range d.pods {
 		if !wanted[ip] {
-			d.end(r)
+			d.stopPod(r)
 			delete(d.pods, ip)
 		}
 	}
@@ -122,19 +122,19 @@ func (d *Destination) Close() {
 	_ = d.Sync(nil, nil) // stopping does not fail
 }
 
-func (d *Destination) start(p *manifests.Pod, backend string) (*running, error) {
-	own, err := d.ca.IssueServer(p.Name)
+func (d *Destination) startPod(p *manifests.Pod, backend string) (*runningPod, error) {
+	serverCert, err := d.ca.IssueServer(p.Name)
 	if err != nil {
 		return nil, err
 	}
-	a, err := newApp(p, backend, &tls.Config{Certificates: []tls.Certificate{own}, MinVersion: tls.VersionTLS12})
+	a, err := newPodApp(p, backend, &tls.Config{Certificates: []tls.Certificate{serverCert}, MinVersion: tls.VersionTLS12})
 	if err != nil {
 		return nil, err
 	}
-	r := &running{pod: p, app: a, stop: func() {}, current: p, open: map[*h2.Stream]tunnelPeer{}}
+	r := &runningPod{pod: p, app: a, stop: func() {}, current: p, open: map[*h2.Stream]tunnelPeer{}}
 	if !p.HBONE {
-		for _, port := range listens(p) {
-			d.network.Route(netip.AddrPortFrom(p.IP, port), a.addr())
+		for _, port := range listenPorts(p) {
+			d.network.SetRoute(netip.AddrPortFrom(p.IP, port), a.addr())
 		}
 		return r, nil
 	}
@@ -152,39 +152,39 @@ func (d *Destination) start(p *manifests.Pod, backend string) (*running, error) 
 		Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: d.ca.Pool(),
 		NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13,
 	}
-	r.tunnel = &hbone.Acceptor{
-		TLS: func() (*tls.Config, error) { return conf, nil }, H2: func() h2.Options { return h2.Options{} }, Logger: d.log,
-		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serve(s, peerPrincipal(s)) },
+	r.acceptor = &hbone.Acceptor{
+		TLSConfig: func() (*tls.Config, error) { return conf, nil }, H2Options: func() h2.Options { return h2.Options{} }, Logger: d.log,
+		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serveStream(s, peerPrincipal(s)) },
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
 	go func() {
-		if err := r.tunnel.Serve(ctx, l); err != nil && ctx.Err() == nil {
+		if err := r.acceptor.Serve(ctx, l); err != nil && ctx.Err() == nil {
 			d.log.Error("destination node failed", "pod", p.Name, "error", err)
 		}
 	}()
-	d.network.Route(netip.AddrPortFrom(p.IP, hbonePort), l.Addr().String())
+	d.network.SetRoute(netip.AddrPortFrom(p.IP, hbonePort), l.Addr().String())
 	return r, nil
 }
 
-func (d *Destination) end(r *running) {
-	for _, port := range listens(r.pod) {
-		d.network.Route(netip.AddrPortFrom(r.pod.IP, port), "")
+func (d *Destination) stopPod(r *runningPod) {
+	for _, port := range listenPorts(r.pod) {
+		d.network.SetRoute(netip.AddrPortFrom(r.pod.IP, port), "")
 	}
-	d.network.Route(netip.AddrPortFrom(r.pod.IP, hbonePort), "")
+	d.network.SetRoute(netip.AddrPortFrom(r.pod.IP, hbonePort), "")
 	r.stop()
-	if r.tunnel != nil {
-		r.tunnel.Close()
+	if r.acceptor != nil {
+		r.acceptor.Close()
 	}
 	r.app.close()
 }
 
 // listens are the ports that a pod's program listens on: those that its containers declare, and any (0) if they declare none.
-func listens(p *manifests.Pod) []uint16 {
-	if len(p.Listens) == 0 {
+func listenPorts(p *manifests.Pod) []uint16 {
+	if len(p.ContainerPorts) == 0 {
 		return []uint16{0}
 	}
-	return p.Listens
+	return p.ContainerPorts
 }
 
 // peerPrincipal returns the SPIFFE ID in the client certificate of the stream's
@@ -200,42 +200,42 @@ func peerPrincipal(s *h2.Stream) string {
 // This handles one stream of an HBONE connection from principal. Like ztunnel, it
 // responds with 400 unless the stream is a CONNECT to this pod, with 401 if a
 // policy denies it, and with 503 if the application is unreachable.
-func (r *running) serve(s *h2.Stream, principal string) {
+func (r *runningPod) serveStream(s *h2.Stream, principal string) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
 	}
-	answer := func(status int, end bool) bool {
+	respond := func(status int, end bool) bool {
 		return s.WriteHead(&message.Head{Status: status}, end) == nil && s.Flush() == nil
 	}
 	target, err := netip.ParseAddrPort(h.Authority)
 	if h.Method != "CONNECT" || err != nil || target.Addr() != r.pod.IP {
-		answer(400, true)
+		respond(400, true)
 		return
 	}
 	if !r.admit(s, tunnelPeer{principal, target.Port()}) {
-		answer(401, true)
+		respond(401, true)
 		return
 	}
 	defer r.untrack(s)
-	if ports := listens(r.pod); ports[0] != 0 && !slices.Contains(ports, target.Port()) {
-		answer(503, true) // connection refused
+	if ports := listenPorts(r.pod); ports[0] != 0 && !slices.Contains(ports, target.Port()) {
+		respond(503, true) // connection refused
 		return
 	}
 	c, err := net.Dial("tcp", r.app.addr())
 	if err != nil {
-		answer(503, true)
+		respond(503, true)
 		return
 	}
-	if !answer(200, false) {
+	if !respond(200, false) {
 		_ = c.Close()
 		return
 	}
-	bridge(s.Tunnel(), c.(*net.TCPConn))
+	relay(s.Tunnel(), c.(*net.TCPConn))
 }
 
 // bridge copies in both directions, half-closes included, until both are done.
-func bridge(t message.Conn, c *net.TCPConn) {
+func relay(t message.Conn, c *net.TCPConn) {
 	t.OnReset(func(*message.ResetError) {
 		_ = c.SetLinger(0) // the program sees a reset too
 		_ = c.Close()

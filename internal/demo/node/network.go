@@ -15,26 +15,26 @@ import (
 // Network leads virtual addresses, those of pods and the waypoint, to loopback sockets, and tells the waypoint which pod is
 // behind a connection. It is what [waypoint.Config] takes as Dialer and Listen. It is safe for concurrent use.
 type Network struct {
-	mu      sync.Mutex
-	hosts   map[netip.AddrPort]string // port 0: any port
-	sources map[string]netip.Addr     // by the client's end of a loopback connection
-	came    chan struct{}             // closed and replaced when a source came
+	mu          sync.Mutex
+	routes      map[netip.AddrPort]string // port 0: any port
+	sourceIPs   map[string]netip.Addr     // by the client's end of a loopback connection
+	sourceAdded chan struct{}             // closed and replaced when a source came
 }
 
 // NewNetwork makes an empty network.
 func NewNetwork() *Network {
-	return &Network{hosts: map[netip.AddrPort]string{}, sources: map[string]netip.Addr{}, came: make(chan struct{})}
+	return &Network{routes: map[netip.AddrPort]string{}, sourceIPs: map[string]netip.Addr{}, sourceAdded: make(chan struct{})}
 }
 
 // Route leads a virtual address to a socket. Port 0 stands for all ports; "" takes the address away.
-func (n *Network) Route(virtual netip.AddrPort, socket string) {
+func (n *Network) SetRoute(virtual netip.AddrPort, socket string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if socket == "" {
-		delete(n.hosts, virtual)
+		delete(n.routes, virtual)
 		return
 	}
-	n.hosts[virtual] = socket
+	n.routes[virtual] = socket
 }
 
 // DialContext connects to a virtual address. A loopback address is dialled as it is.
@@ -48,9 +48,9 @@ func (n *Network) DialContext(ctx context.Context, network, address string) (net
 		return d.DialContext(ctx, network, address)
 	}
 	n.mu.Lock()
-	socket, ok := n.hosts[a]
+	socket, ok := n.routes[a]
 	if !ok {
-		socket, ok = n.hosts[netip.AddrPortFrom(a.Addr(), 0)]
+		socket, ok = n.routes[netip.AddrPortFrom(a.Addr(), 0)]
 	}
 	n.mu.Unlock()
 	if !ok {
@@ -66,9 +66,9 @@ func (n *Network) DialFrom(ctx context.Context, source netip.Addr, address strin
 		return nil, err
 	}
 	n.mu.Lock()
-	n.sources[c.LocalAddr().String()] = source
-	close(n.came)
-	n.came = make(chan struct{})
+	n.sourceIPs[c.LocalAddr().String()] = source
+	close(n.sourceAdded)
+	n.sourceAdded = make(chan struct{})
 	n.mu.Unlock()
 	return c, nil
 }
@@ -80,27 +80,27 @@ func (n *Network) Listen(host netip.Addr) func(netip.AddrPort) (net.Listener, er
 		if err != nil {
 			return nil, err
 		}
-		n.Route(netip.AddrPortFrom(host, a.Port()), l.Addr().String())
-		return &listener{l, n}, nil
+		n.SetRoute(netip.AddrPortFrom(host, a.Port()), l.Addr().String())
+		return &virtualListener{l, n}, nil
 	}
 }
 
-type listener struct {
+type virtualListener struct {
 	net.Listener
 	network *Network
 }
 
-func (l *listener) Accept() (net.Conn, error) {
+func (l *virtualListener) Accept() (net.Conn, error) {
 	c, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	return &conn{Conn: c, network: l.network}, nil
+	return &virtualConn{Conn: c, network: l.network}, nil
 }
 
 // conn shows the pod's address. It is looked up when it is asked for, since a connection may be accepted before its client
 // knows its own end.
-type conn struct {
+type virtualConn struct {
 	net.Conn
 	network *Network
 	once    sync.Once
@@ -108,18 +108,18 @@ type conn struct {
 }
 
 // sourceWait is long beside the microseconds that it takes, and short for somebody who came from elsewhere.
-const sourceWait = 500 * time.Millisecond
+const sourceLookupTimeout = 500 * time.Millisecond
 
-func (c *conn) RemoteAddr() net.Addr {
+func (c *virtualConn) RemoteAddr() net.Addr {
 	c.once.Do(func() {
 		c.remote = c.Conn.RemoteAddr()
 		real := c.remote.String()
-		timeout := time.After(sourceWait)
+		timeout := time.After(sourceLookupTimeout)
 		for {
 			c.network.mu.Lock()
-			source, ok := c.network.sources[real]
-			delete(c.network.sources, real)
-			came := c.network.came
+			source, ok := c.network.sourceIPs[real]
+			delete(c.network.sourceIPs, real)
+			sourceAdded := c.network.sourceAdded
 			c.network.mu.Unlock()
 			if ok {
 				port := c.remote.(*net.TCPAddr).AddrPort().Port()
@@ -127,7 +127,7 @@ func (c *conn) RemoteAddr() net.Addr {
 				return
 			}
 			select {
-			case <-came:
+			case <-sourceAdded:
 			case <-timeout:
 				return
 			}

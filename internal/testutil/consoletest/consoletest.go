@@ -51,7 +51,7 @@ func Run(t *testing.T, file, program string, main Main, update bool) {
 	}
 	t.Chdir(t.TempDir())
 	r := &runner{program: program, main: main}
-	got, err := r.markdown(string(raw))
+	got, err := r.runMarkdown(string(raw))
 	if err != nil {
 		t.Fatalf("%s: %v", filepath.Base(file), err)
 	}
@@ -78,14 +78,14 @@ func firstDifference(got, want string) string {
 }
 
 type runner struct {
-	program string
-	main    Main
-	code    int
-	unread  string // command of which the exit code has not been looked at
+	program          string
+	main             Main
+	lastExitCode     int
+	uncheckedCommand string // command of which the exit code has not been looked at
 }
 
 // markdown returns the text with what the commands print in place of what was there.
-func (r *runner) markdown(text string) (string, error) {
+func (r *runner) runMarkdown(text string) (string, error) {
 	var out, block strings.Builder
 	fence, info, before := "", "", ""
 	for i, line := range strings.SplitAfter(text, "\n") {
@@ -93,12 +93,12 @@ func (r *runner) markdown(text string) (string, error) {
 		switch {
 		case fence == "" && isFence:
 			fence, info = mark, rest
-			if m := announced.FindStringSubmatch(before); m != nil && !strings.Contains(info, " ") && info != "console" {
+			if m := fileNamePattern.FindStringSubmatch(before); m != nil && !strings.Contains(info, " ") && info != "console" {
 				info += " " + m[1]
 			}
 			out.WriteString(line)
 		case fence != "" && isFence && rest == "" && mark == fence:
-			body, err := r.block(info, block.String())
+			body, err := r.runBlock(info, block.String())
 			if err != nil {
 				return "", fmt.Errorf("block before line %d: %w", i+1, err)
 			}
@@ -117,11 +117,11 @@ func (r *runner) markdown(text string) (string, error) {
 	if fence != "" {
 		return "", errors.New("a block does not end")
 	}
-	return out.String(), r.settle()
+	return out.String(), r.checkLastExitCode()
 }
 
 // announced is the end of a line that names the file that follows.
-var announced = regexp.MustCompile("`([^`\\s]+\\.[a-z]+)`:$")
+var fileNamePattern = regexp.MustCompile("`([^`\\s]+\\.[a-z]+)`:$")
 
 func cutFence(line string) (mark, info string, ok bool) {
 	for _, mark := range []string{"````", "```"} {
@@ -132,11 +132,11 @@ func cutFence(line string) (mark, info string, ok bool) {
 	return "", "", false
 }
 
-func (r *runner) block(info, body string) (string, error) {
+func (r *runner) runBlock(info, body string) (string, error) {
 	language, name, named := strings.Cut(info, " ")
 	switch {
 	case language == "console":
-		return r.console(body)
+		return r.runConsoleBlock(body)
 	case named:
 		if !filepath.IsLocal(name) {
 			return "", fmt.Errorf("file name %q leads elsewhere", name)
@@ -150,7 +150,7 @@ func (r *runner) block(info, body string) (string, error) {
 }
 
 // console runs the commands of a block.
-func (r *runner) console(body string) (string, error) {
+func (r *runner) runConsoleBlock(body string) (string, error) {
 	var out strings.Builder
 	lines := strings.SplitAfter(body, "\n")
 	for i := 0; i < len(lines); i++ {
@@ -164,7 +164,7 @@ func (r *runner) console(body string) (string, error) {
 			out.WriteString(lines[i])
 			command = strings.TrimSuffix(command, "\\\n") + lines[i]
 		}
-		printed, err := r.run(strings.TrimSpace(command))
+		printed, err := r.runCommand(strings.TrimSpace(command))
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", strings.TrimSpace(command), err)
 		}
@@ -177,23 +177,23 @@ func (r *runner) console(body string) (string, error) {
 }
 
 // settle wants the exit code of the last command to be a verdict, if nobody looked at it.
-func (r *runner) settle() error {
-	if r.unread != "" && r.code > 1 {
-		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant", r.unread, r.code)
+func (r *runner) checkLastExitCode() error {
+	if r.uncheckedCommand != "" && r.lastExitCode > 1 {
+		return fmt.Errorf("%s: exit code %d; write `$ echo $?` after it if that is meant", r.uncheckedCommand, r.lastExitCode)
 	}
-	r.unread = ""
+	r.uncheckedCommand = ""
 	return nil
 }
 
-func (r *runner) run(command string) (string, error) {
+func (r *runner) runCommand(command string) (string, error) {
 	if command == "echo $?" {
-		r.unread = ""
-		return fmt.Sprintln(r.code), nil
+		r.uncheckedCommand = ""
+		return fmt.Sprintln(r.lastExitCode), nil
 	}
-	if err := r.settle(); err != nil {
+	if err := r.checkLastExitCode(); err != nil {
 		return "", err
 	}
-	words, err := split(command)
+	words, err := splitShellWords(command)
 	if err != nil {
 		return "", err
 	}
@@ -217,7 +217,7 @@ func (r *runner) run(command string) (string, error) {
 	if into != "" {
 		stdout = &file
 	}
-	r.code, r.unread = r.main(words[1:], stdin, stdout, &out), command
+	r.lastExitCode, r.uncheckedCommand = r.main(words[1:], stdin, stdout, &out), command
 	if into != "" {
 		if err := os.WriteFile(into, file.Bytes(), 0o600); err != nil {
 			return "", err
@@ -227,7 +227,7 @@ func (r *runner) run(command string) (string, error) {
 }
 
 // split takes a command line apart as a shell does, as far as quotes go.
-func split(line string) ([]string, error) {
+func splitShellWords(line string) ([]string, error) {
 	var words []string
 	var word strings.Builder
 	inWord, quote := false, rune(0)

@@ -19,7 +19,7 @@ import (
 // Options of Write.
 type Options struct {
 	// Policies is how many AuthorizationPolicies there are, about.
-	Policies int
+	PolicyCount int
 	// Changed adds a method to one rule of the first namespace, for comparing two folders.
 	Changed bool
 	// Varied gives each namespace a dozen Services, and policies one to four rules of which no two are alike, as people write them over the years.
@@ -28,19 +28,19 @@ type Options struct {
 
 // perNamespace is how many policies a team has, services how many Services.
 const (
-	perNamespace = 20
-	services     = 8
-	manyServices = 12 // with Options.Varied
+	policiesPerNamespace       = 20
+	servicesPerNamespace       = 8
+	variedServicesPerNamespace = 12 // with Options.Varied
 )
 
 // Write makes a folder for each namespace, and one for the mesh.
 func Write(dir string, o Options) error {
-	files := map[string]string{"mesh/mesh.yaml": mesh}
-	for i := range max(o.Policies/perNamespace, 1) {
+	files := map[string]string{"mesh/mesh.yaml": rootNamespaceManifest}
+	for i := range max(o.PolicyCount/policiesPerNamespace, 1) {
 		t := team{name: fmt.Sprintf("team-%04d", i), number: i, changed: o.Changed && i == 0, varied: o.Varied}
-		files[t.name+"/namespace.yaml"] = t.namespace()
-		files[t.name+"/workloads.yaml"] = t.workloads()
-		files[t.name+"/policies.yaml"] = t.policies()
+		files[t.name+"/namespace.yaml"] = t.namespaceYAML()
+		files[t.name+"/workloads.yaml"] = t.workloadsYAML()
+		files[t.name+"/policies.yaml"] = t.policiesYAML()
 	}
 	for name, text := range files {
 		file := filepath.Join(dir, name)
@@ -54,7 +54,7 @@ func Write(dir string, o Options) error {
 	return nil
 }
 
-const mesh = `apiVersion: v1
+const rootNamespaceManifest = `apiVersion: v1
 kind: Namespace
 metadata: {name: istio-system}
 ---
@@ -84,23 +84,23 @@ type team struct {
 }
 
 // services is how many it has.
-func (t *team) services() int {
+func (t *team) serviceCount() int {
 	if t.varied {
-		return manyServices
+		return variedServicesPerNamespace
 	}
-	return services
+	return servicesPerNamespace
 }
 
 // ambient tells how its pods take part in the mesh, waypoint whether its Services use one.
-func (t *team) ambient() bool  { return t.number%4 != 3 }
-func (t *team) waypoint() bool { return t.number%2 == 0 }
+func (t *team) isAmbient() bool    { return t.number%4 != 3 }
+func (t *team) usesWaypoint() bool { return t.number%2 == 0 }
 
-func (t *team) namespace() string {
+func (t *team) namespaceYAML() string {
 	labels := "istio-injection: enabled"
-	if t.ambient() {
+	if t.isAmbient() {
 		labels = "istio.io/dataplane-mode: ambient"
 	}
-	if !t.waypoint() {
+	if !t.usesWaypoint() {
 		return fmt.Sprintf("apiVersion: v1\nkind: Namespace\nmetadata: {name: %s, labels: {%s}}\n", t.name, labels)
 	}
 	return fmt.Sprintf(`apiVersion: v1
@@ -116,13 +116,13 @@ spec:
 `, t.name, labels)
 }
 
-func service(i int) string {
-	return []string{"cart", "orders", "stock", "users", "mail", "search", "prices", "reports", "billing", "images", "sessions", "audit"}[i%manyServices]
+func serviceName(i int) string {
+	return []string{"cart", "orders", "stock", "users", "mail", "search", "prices", "reports", "billing", "images", "sessions", "audit"}[i%variedServicesPerNamespace]
 }
 
-func (t *team) workloads() string {
+func (t *team) workloadsYAML() string {
 	var b strings.Builder
-	for i := range t.services() {
+	for i := range t.serviceCount() {
 		fmt.Fprintf(&b, `---
 apiVersion: v1
 kind: Service
@@ -151,25 +151,25 @@ spec:
       - name: web
         image: registry.example/%[2]s/%[1]s:1.0
         ports: [{containerPort: 8080}]
-`, service(i), t.name, []string{"front", "back"}[i%2])
+`, serviceName(i), t.name, []string{"front", "back"}[i%2])
 	}
 	return b.String()
 }
 
-func (t *team) policies() string {
+func (t *team) policiesYAML() string {
 	var b strings.Builder
-	for i := range perNamespace {
-		t.policy(&b, i)
+	for i := range policiesPerNamespace {
+		t.writePolicy(&b, i)
 	}
 	return b.String()
 }
 
 // policy writes the i-th policy of a team.
-func (t *team) policy(b *strings.Builder, i int) {
-	name, head, rule := service(i%t.services()), "", ""
-	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.number/7*7+i%7, service((i+3)%services))
+func (t *team) writePolicy(b *strings.Builder, i int) {
+	name, head, rule := serviceName(i%t.serviceCount()), "", ""
+	caller := fmt.Sprintf("cluster.local/ns/team-%04d/sa/%s", t.number/7*7+i%7, serviceName((i+3)%servicesPerNamespace))
 	target := fmt.Sprintf("  targetRefs:\n  - {kind: Service, group: \"\", name: %s}\n", name)
-	if !t.waypoint() {
+	if !t.usesWaypoint() {
 		target = fmt.Sprintf("  selector:\n    matchLabels: {app: %s}\n", name)
 	}
 	methods := "[GET, HEAD]"
@@ -177,15 +177,15 @@ func (t *team) policy(b *strings.Builder, i int) {
 		methods = "[GET, HEAD, DELETE]"
 	}
 	switch {
-	case i < services:
+	case i < servicesPerNamespace:
 		head, rule = target, fmt.Sprintf("  - from:\n    - source: {principals: [%s]}\n    to:\n    - operation: {methods: %s, paths: [/%s, \"/%s/*\"]}\n", caller, methods, name, name)
-	case i < 2*services:
+	case i < 2*servicesPerNamespace:
 		head, rule = target, fmt.Sprintf("  - from:\n    - source: {namespaces: [team-%04d, monitoring]}\n    to:\n    - operation: {methods: [POST], paths: [\"/%s/%d/*\"]}\n", t.number+i%3+1, name, i)
-	case i == 2*services:
+	case i == 2*servicesPerNamespace:
 		head, rule = "  action: DENY\n"+target, "  - to:\n    - operation: {paths: [\"/admin*\"]}\n"
-	case i == 2*services+1:
+	case i == 2*servicesPerNamespace+1:
 		head, rule = "  selector:\n    matchLabels: {tier: back}\n", fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/%s/sa/waypoint]}\n", t.name)
-	case i == 2*services+2 && t.waypoint():
+	case i == 2*servicesPerNamespace+2 && t.usesWaypoint():
 		head, rule = "  targetRefs:\n  - {kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}\n", "  - from:\n    - source: {namespaces: [monitoring]}\n    to:\n    - operation: {paths: [/healthz]}\n"
 	default:
 		head, rule = "  action: DENY\n", fmt.Sprintf("  - from:\n    - source: {namespaces: [sandbox-%d]}\n", i)
@@ -196,7 +196,7 @@ func (t *team) policy(b *strings.Builder, i int) {
 		}
 		n := t.number*31 + i*7 + k
 		rule += fmt.Sprintf("  - from:\n    - source: {principals: [cluster.local/ns/team-%04d/sa/%s]}\n    to:\n    - operation: {methods: [%s], paths: [\"/%s/v%d/*\", /%s/%d]}\n",
-			n%997, service(n), []string{"GET", "PUT", "POST", "PATCH", "DELETE"}[n%5], name, n%89, name, n)
+			n%997, serviceName(n), []string{"GET", "PUT", "POST", "PATCH", "DELETE"}[n%5], name, n%89, name, n)
 	}
 	fmt.Fprintf(b, "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata:\n  name: %s-%d\n  namespace: %s\nspec:\n%s  rules:\n%s", name, i, t.name, head, rule)
 }

@@ -28,11 +28,11 @@ func New(method, path string, headers ...string) *filter.Exchange {
 	}
 	c.State.Set(filter.PeerPrincipalKey, Principal, filter.NotShared)
 	c.State.Set(filter.LocalPrincipalKey, "spiffe://cluster.local/ns/shop/sa/waypoint", filter.NotShared)
-	return On(c, method, path, headers...)
+	return NewOnConn(c, method, path, headers...)
 }
 
 // On makes an exchange on a connection.
-func On(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
+func NewOnConn(c *filter.Conn, method, path string, headers ...string) *filter.Exchange {
 	h := &message.Head{Method: method, Path: path, Authority: "shop.example", Scheme: "http"}
 	for _, line := range headers {
 		name, value, _ := strings.Cut(line, ": ")
@@ -44,27 +44,27 @@ func On(c *filter.Conn, method, path string, headers ...string) *filter.Exchange
 	}
 	x := &filter.Exchange{
 		Conn: c, Request: h,
-		Record: &telemetry.Record{Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.Remote, DownstreamLocal: c.Local},
-		Life:   &Life{},
+		Record:    &telemetry.Record{Start: time.Now(), RequestHeaders: h, DownstreamRemote: c.Remote, DownstreamLocal: c.Local},
+		Callbacks: &FakeCallbacks{},
 	}
 	x.Record.PeerPrincipal, _ = c.State.Get(filter.PeerPrincipalKey)
 	x.Record.LocalPrincipal, _ = c.State.Get(filter.LocalPrincipalKey)
-	x.Record.Metadata, x.Record.FilterState = &x.Metadata, stateOf{x}
+	x.Record.Metadata, x.Record.FilterState = &x.Metadata, exchangeFilterState{x}
 	ct, _ := h.Get("content-type")
 	x.Record.GRPC = strings.HasPrefix(ct, "application/grpc")
 	return x
 }
 
-type stateOf struct{ x *filter.Exchange }
+type exchangeFilterState struct{ x *filter.Exchange }
 
-func (s stateOf) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
-func (s stateOf) Field(string, string) (string, bool) { return "", false }
+func (s exchangeFilterState) Plain(key string) (string, bool)     { return s.x.FilterState(key) }
+func (s exchangeFilterState) Field(string, string) (string, bool) { return "", false }
 
 // Route makes config the per-route configuration of every filter.
-func Route(x *filter.Exchange, config any) { LifeOf(x).Config = config }
+func SetPerRoute(x *filter.Exchange, config any) { CallbacksOf(x).PerRouteConfig = config }
 
 // Parse reads a message from protobuf JSON.
-func Parse[M proto.Message](t testing.TB, m M, json string) M {
+func ParseJSON[M proto.Message](t testing.TB, m M, json string) M {
 	t.Helper()
 	if err := protojson.Unmarshal([]byte(json), m); err != nil {
 		t.Fatalf("%s\n%v", json, err)
@@ -73,7 +73,7 @@ func Parse[M proto.Message](t testing.TB, m M, json string) M {
 }
 
 // Build compiles a filter, which must work.
-func Build[F any](t testing.TB, c filter.Compiler[F], name string, config proto.Message) F {
+func MustCompile[F any](t testing.TB, c filter.Compiler[F], name string, config proto.Message) F {
 	t.Helper()
 	f, err := c.New(name, config)
 	if err != nil {
@@ -84,7 +84,7 @@ func Build[F any](t testing.TB, c filter.Compiler[F], name string, config proto.
 
 // Notes are what a filter leaves out.
 func Notes(f any) []string {
-	if n, ok := f.(filter.Noter); ok {
+	if n, ok := f.(filter.NoteReporter); ok {
 		return n.Notes()
 	}
 	return nil

@@ -9,18 +9,18 @@ import (
 // Left names the fields of an object, by a pointer to it, that still have something of the request that it was used for. Whoever puts objects into a pool tests with it
 // that the next request finds none of that, also in fields that are added later. A slice may keep its memory, if that is cleared. kept are fields that stay on
 // purpose.
-func Left(object any, kept ...string) (fields []string) {
+func DirtyFields(object any, ignored ...string) (fields []string) {
 	v := reflect.ValueOf(object).Elem()
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
-		if f := v.Field(i); !isClean(f) && !slices.Contains(kept, name) {
+		if f := v.Field(i); !isCleared(f) && !slices.Contains(ignored, name) {
 			fields = append(fields, fmt.Sprintf("%s: %v", name, f))
 		}
 	}
 	return fields
 }
 
-func isClean(v reflect.Value) bool {
+func isCleared(v reflect.Value) bool {
 	if v.Kind() != reflect.Slice {
 		return v.IsZero()
 	}

@@ -39,12 +39,12 @@ type Filter struct {
 
 // selection is the part of an Action's filters that a request has reached.
 type selection struct {
-	filters []filter.HTTP
-	ran     int
+	filters  []filter.HTTP
+	ranCount int
 }
 
-func (f *Filter) choose(x *filter.Exchange) *selection {
-	action := filter.At(x, f.Name(), f.Matcher).match(x)
+func (f *Filter) selectFilters(x *filter.Exchange) *selection {
+	action := filter.PerRouteOr(x, f.Name(), f.Matcher).match(x)
 	if action == nil {
 		action = &f.Default
 	}
@@ -56,10 +56,10 @@ func (f *Filter) choose(x *filter.Exchange) *selection {
 
 // Request implements [filter.HTTP].
 func (f *Filter) Request(x *filter.Exchange) filter.Action {
-	s := f.choose(x)
+	s := f.selectFilters(x)
 	x.SetLocal(f, s)
 	for _, inner := range s.filters {
-		s.ran++
+		s.ranCount++
 		if action := inner.Request(x); action != filter.Continue {
 			return action
 		}
@@ -75,17 +75,17 @@ func (f *Filter) Response(x *filter.Exchange) {
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *Filter) ResponseAlone(x *filter.Exchange) { f.choose(x).respond(x) }
+func (f *Filter) OnLocalReply(x *filter.Exchange) { f.selectFilters(x).respond(x) }
 
 // respond passes the response through the filters in reverse order.
 func (s *selection) respond(x *filter.Exchange) {
 	for i, inner := range slices.Backward(s.filters) {
-		if r, ok := inner.(filter.Responder); ok && i < s.ran {
+		if r, ok := inner.(filter.Responder); ok && i < s.ranCount {
 			r.Response(x)
-		} else if b, ok := inner.(filter.Bystander); ok && i >= s.ran {
-			b.ResponseAlone(x)
+		} else if b, ok := inner.(filter.LocalReplyObserver); ok && i >= s.ranCount {
+			b.OnLocalReply(x)
 		}
-		if x.Replied() {
+		if x.HasReply() {
 			return
 		}
 	}
@@ -116,7 +116,7 @@ func (f *Filter) Filters() []filter.HTTP {
 // Policies implements [filter.Enforcer].
 func (f *Filter) Policies() (names []string) {
 	for _, inner := range f.Filters() {
-		if e, ok := inner.(filter.Enforcer); ok {
+		if e, ok := inner.(filter.PolicyEnforcer); ok {
 			names = append(names, e.Policies()...)
 		}
 	}

@@ -26,7 +26,7 @@ func compileInput(config *anypb.Any) (input, error) {
 		return func(x *filter.Exchange) (string, bool) { return x.Request.Joined(name) }, nil
 	case *matcherv3.HttpRequestQueryParamMatchInput:
 		return func(x *filter.Exchange) (string, bool) {
-			value, _, ok := x.Request.Parameter(c.GetQueryParam(), message.Decoded)
+			value, _, ok := x.Request.QueryParam(c.GetQueryParam(), message.PercentDecode)
 			return value, ok
 		}, nil
 	case *networkv3.FilterStateInput:
@@ -34,11 +34,11 @@ func compileInput(config *anypb.Any) (input, error) {
 			return func(x *filter.Exchange) (string, bool) { return x.FilterState(c.GetKey()) }, nil
 		}
 	case *networkv3.SourceIPInput:
-		return func(x *filter.Exchange) (string, bool) { return address(x.Record.DownstreamRemote) }, nil
+		return func(x *filter.Exchange) (string, bool) { return ipString(x.Record.DownstreamRemote) }, nil
 	case *networkv3.DirectSourceIPInput:
-		return func(x *filter.Exchange) (string, bool) { return address(x.Conn.Remote) }, nil
+		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.Remote) }, nil
 	case *networkv3.DestinationIPInput:
-		return func(x *filter.Exchange) (string, bool) { return address(x.Conn.Local) }, nil
+		return func(x *filter.Exchange) (string, bool) { return ipString(x.Conn.Local) }, nil
 	case *networkv3.DestinationPortInput:
 		return func(x *filter.Exchange) (string, bool) {
 			return strconv.Itoa(int(x.Conn.Local.Port())), x.Conn.Local.IsValid()
@@ -47,4 +47,4 @@ func compileInput(config *anypb.Any) (input, error) {
 	return nil, fmt.Errorf("input %s is not supported", config.MessageName())
 }
 
-func address(a netip.AddrPort) (string, bool) { return a.Addr().Unmap().String(), a.IsValid() }
+func ipString(a netip.AddrPort) (string, bool) { return a.Addr().Unmap().String(), a.IsValid() }

@@ -43,8 +43,8 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
-	c := &compiler{action: action}
-	root, err := c.matcher(m)
+	c := &compiler{compileAction: action}
+	root, err := c.compileMatcher(m)
 	if err != nil {
 		return nil, err
 	}
@@ -52,12 +52,12 @@ func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) 
 }
 
 type compiler struct {
-	action  func(config *anypb.Any) (*Action, error)
-	filters []filter.HTTP
+	compileAction func(config *anypb.Any) (*Action, error)
+	filters       []filter.HTTP
 }
 
 // firstOf returns a node that tries the given nodes in order.
-func firstOf(nodes []node) node {
+func firstMatch(nodes []node) node {
 	return func(x *filter.Exchange) *Action {
 		for _, n := range nodes {
 			if a := n(x); a != nil {
@@ -68,42 +68,42 @@ func firstOf(nodes []node) node {
 	}
 }
 
-func (c *compiler) matcher(m *xdsv3.Matcher) (node, error) {
+func (c *compiler) compileMatcher(m *xdsv3.Matcher) (node, error) {
 	var nodes []node
 	for i, entry := range m.GetMatcherList().GetMatchers() {
-		holds, err := compilePredicate(entry.GetPredicate())
+		matches, err := compilePredicate(entry.GetPredicate())
 		if err != nil {
 			return nil, fmt.Errorf("matcher_list.matchers[%d].predicate: %w", i, err)
 		}
-		next, err := c.onMatch(entry.GetOnMatch())
+		next, err := c.compileOnMatch(entry.GetOnMatch())
 		if err != nil {
 			return nil, fmt.Errorf("matcher_list.matchers[%d].on_match: %w", i, err)
 		}
 		nodes = append(nodes, func(x *filter.Exchange) *Action {
-			if !holds(x) {
+			if !matches(x) {
 				return nil
 			}
 			return next(x)
 		})
 	}
 	if t := m.GetMatcherTree(); t != nil {
-		n, err := c.tree(t)
+		n, err := c.compileTree(t)
 		if err != nil {
 			return nil, fmt.Errorf("matcher_tree: %w", err)
 		}
 		nodes = append(nodes, n)
 	}
 	if m.GetOnNoMatch() != nil {
-		n, err := c.onMatch(m.GetOnNoMatch())
+		n, err := c.compileOnMatch(m.GetOnNoMatch())
 		if err != nil {
 			return nil, fmt.Errorf("on_no_match: %w", err)
 		}
 		nodes = append(nodes, n)
 	}
-	return firstOf(nodes), nil
+	return firstMatch(nodes), nil
 }
 
-func (c *compiler) tree(t *xdsv3.Matcher_MatcherTree) (node, error) {
+func (c *compiler) compileTree(t *xdsv3.Matcher_MatcherTree) (node, error) {
 	read, err := compileInput(t.GetInput().GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -119,7 +119,7 @@ func (c *compiler) tree(t *xdsv3.Matcher_MatcherTree) (node, error) {
 	slices.Reverse(keys)
 	nodes := make(map[string]node, len(keys))
 	for _, key := range keys {
-		if nodes[key], err = c.onMatch(entries[key]); err != nil {
+		if nodes[key], err = c.compileOnMatch(entries[key]); err != nil {
 			return nil, fmt.Errorf("map[%q]: %w", key, err)
 		}
 	}
@@ -145,14 +145,14 @@ func (c *compiler) tree(t *xdsv3.Matcher_MatcherTree) (node, error) {
 	}, nil
 }
 
-func (c *compiler) onMatch(m *xdsv3.Matcher_OnMatch) (node, error) {
+func (c *compiler) compileOnMatch(m *xdsv3.Matcher_OnMatch) (node, error) {
 	switch {
 	case m.GetKeepMatching():
 		return nil, errors.New("keep_matching is not supported")
 	case m.GetMatcher() != nil:
-		return c.matcher(m.GetMatcher())
+		return c.compileMatcher(m.GetMatcher())
 	}
-	action, err := c.action(m.GetAction().GetTypedConfig())
+	action, err := c.compileAction(m.GetAction().GetTypedConfig())
 	if err != nil {
 		return nil, fmt.Errorf("action: %w", err)
 	}
@@ -162,7 +162,7 @@ func (c *compiler) onMatch(m *xdsv3.Matcher_OnMatch) (node, error) {
 
 func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error) {
 	if single := p.GetSinglePredicate(); single != nil {
-		return compileSingle(single)
+		return compileSinglePredicate(single)
 	}
 	if p.GetNotMatcher() != nil {
 		inner, err := compilePredicate(p.GetNotMatcher())
@@ -191,7 +191,7 @@ func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error)
 	}, nil
 }
 
-func compileSingle(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (predicate, error) {
+func compileSinglePredicate(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (predicate, error) {
 	read, err := compileInput(p.GetInput().GetTypedConfig())
 	if err != nil {
 		return nil, err
@@ -203,7 +203,7 @@ func compileSingle(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (pred
 	if err := Convert(p.GetValueMatch(), &pattern); err != nil {
 		return nil, err
 	}
-	values, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{&pattern}})
+	values, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{&pattern}})
 	return func(x *filter.Exchange) bool {
 		value, ok := read(x)
 		return ok && values.Match(value)

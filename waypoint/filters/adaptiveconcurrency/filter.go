@@ -26,51 +26,51 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
+	return filter.NewStatsCompiler(func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
 		return compile(base, name, c, stats)
 	})
 }
 
 type httpFilter struct {
 	filter.Named
-	off     bool
-	status  int
-	limit   *gradient
-	blocked *metrics.Counter
+	disabled   bool
+	status     int
+	controller *gradientController
+	blocked    *metrics.Counter
 }
 
 func compile(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, off: !callout.Enabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
+		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
 		blocked: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
 	if s := int(c.GetConcurrencyLimitExceededStatus().GetCode()); s >= http.StatusBadRequest {
 		f.status = s
 	}
 	g := c.GetGradientControllerConfig()
-	few, all := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
-	p := parameters{
-		every: few.GetInterval().AsDuration(), fixed: few.GetFixedValue().AsDuration(), jitter: xdsvalue.Or(few.GetJitter(), 15) / 100, buffer: xdsvalue.Or(few.GetBuffer(), 25) / 100,
-		samples: int(xdsvalue.Or(few.GetRequestCount(), 50)), few: float64(xdsvalue.Or(few.GetMinConcurrency(), 3)),
-		update: all.GetConcurrencyUpdateInterval().AsDuration(), most: float64(xdsvalue.Or(all.GetMaxConcurrencyLimit(), 1000)),
+	minRTTParams, limitParams := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
+	p := gradientConfig{
+		minRTTInterval: minRTTParams.GetInterval().AsDuration(), fixedMinRTT: minRTTParams.GetFixedValue().AsDuration(), jitter: xdsvalue.Or(minRTTParams.GetJitter(), 15) / 100, latencyBuffer: xdsvalue.Or(minRTTParams.GetBuffer(), 25) / 100,
+		minRTTSamples: int(xdsvalue.Or(minRTTParams.GetRequestCount(), 50)), probeConcurrency: float64(xdsvalue.Or(minRTTParams.GetMinConcurrency(), 3)),
+		updateInterval: limitParams.GetConcurrencyUpdateInterval().AsDuration(), maxLimit: float64(xdsvalue.Or(limitParams.GetMaxConcurrencyLimit(), 1000)),
 		quantile: xdsvalue.Or(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
-	p.least = float64(xdsvalue.Or(all.GetMinConcurrencyLimit(), uint32(p.few)))
-	if p.every == 0 && p.fixed == 0 {
+	p.minLimit = float64(xdsvalue.Or(limitParams.GetMinConcurrencyLimit(), uint32(p.probeConcurrency)))
+	if p.minRTTInterval == 0 && p.fixedMinRTT == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}
-	f.limit = newGradient(p, time.Now())
+	f.controller = newGradientController(p, time.Now())
 	return f, nil
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if f.off {
+	if f.disabled {
 		return filter.Continue
 	}
-	if !f.limit.enter(time.Now()) {
+	if !f.controller.tryAcquire(time.Now()) {
 		f.blocked.Inc()
 		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit", Details: "reached_concurrency_limit", Cause: failures.RateLimited,
-			Why: "the service reached the concurrency limit of filter " + f.Name()})
+			Reason: "the service reached the concurrency limit of filter " + f.Name()})
 	}
 	x.SetLocal(f, time.Now())
 	return filter.Continue
@@ -78,8 +78,8 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 // Finish notes how long a request took that has got its answer.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	if began, ok := x.Local(f).(time.Time); ok {
+	if start, ok := x.Local(f).(time.Time); ok {
 		x.SetLocal(f, nil)
-		f.limit.leave(began, time.Now(), x.Record.ResponseCode != 0)
+		f.controller.release(start, time.Now(), x.Record.ResponseCode != 0)
 	}
 }

@@ -35,29 +35,29 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
+	return filter.NewStatsCompiler(func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
 		return compile(base, name, c, stats)
 	})
 }
 
 // Envoy's defaults.
 const (
-	defaultWindow    = 30 * time.Second
-	defaultThreshold = 0.95
-	defaultMost      = 0.8
+	defaultWindow         = 30 * time.Second
+	defaultThreshold      = 0.95
+	defaultMaxProbability = 0.8
 )
 
 // goodGRPC are the statuses that fewer requests would not change, by default.
-var goodGRPC = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
+var defaultGRPCSuccessCodes = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
 	filter.Named
-	off                         bool
-	http                        []*typev3.Int32Range // statuses that are successes; none: those below 500
-	grpc                        []uint32
-	aggression, threshold, most float64
-	rps                         uint32 // fewer requests a second are never refused
-	history                     history
+	disabled                              bool
+	httpSuccessRanges                     []*typev3.Int32Range // statuses that are successes; none: those below 500
+	grpcSuccessCodes                      []uint32
+	aggression, threshold, maxProbability float64
+	rpsThreshold                          uint32 // fewer requests a second are never refused
+	history                               slidingWindow
 
 	rejected, succeeded, failed *metrics.Counter
 }
@@ -65,14 +65,14 @@ type httpFilter struct {
 func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats) (filter.HTTP, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		Named: name, off: !callout.Enabled(c.GetEnabled()), http: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
-		grpc:       c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
-		aggression: max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold, most: defaultMost, rps: c.GetRpsThreshold().GetDefaultValue(),
-		history:  history{window: max(xdsvalue.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second)},
+		Named: name, disabled: !callout.IsEnabled(c.GetEnabled()), httpSuccessRanges: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
+		grpcSuccessCodes: c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
+		aggression:       max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold, maxProbability: defaultMaxProbability, rpsThreshold: c.GetRpsThreshold().GetDefaultValue(),
+		history:  slidingWindow{window: max(xdsvalue.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second)},
 		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"), failed: stats.EnvoyCounter(base + "rq_failure"),
 	}
-	if len(f.grpc) == 0 {
-		f.grpc = goodGRPC
+	if len(f.grpcSuccessCodes) == 0 {
+		f.grpcSuccessCodes = defaultGRPCSuccessCodes
 	}
 	if p := c.GetSrThreshold(); p != nil {
 		if f.threshold = p.GetDefaultValue().GetValue() / 100; f.threshold < 0.01 { // as Envoy
@@ -80,34 +80,34 @@ func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, st
 		}
 	}
 	if p := c.GetMaxRejectionProbability(); p != nil {
-		f.most = p.GetDefaultValue().GetValue() / 100
+		f.maxProbability = p.GetDefaultValue().GetValue() / 100
 	}
 	return f, nil
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if f.off {
+	if f.disabled {
 		return filter.Continue
 	}
-	if p := f.probability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
+	if p := f.rejectionProbability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejected.Inc()
 		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control", Cause: failures.Dropped,
-			Why: "the service's success rate is too low, so filter " + f.Name() + " rejects a percentage of requests"})
+			Reason: "the service's success rate is too low, so filter " + f.Name() + " rejects a percentage of requests"})
 	}
 	x.SetLocal(f, true)
 	return filter.Continue
 }
 
 // probability is how likely the next request is refused.
-func (f *httpFilter) probability(requests, successes float64, seconds float64) float64 {
-	if requests == 0 || f.rps > 0 && requests/max(seconds, 1) < float64(f.rps) {
+func (f *httpFilter) rejectionProbability(requests, successes float64, seconds float64) float64 {
+	if requests == 0 || f.rpsThreshold > 0 && requests/max(seconds, 1) < float64(f.rpsThreshold) {
 		return 0
 	}
 	p := (requests - successes/f.threshold) / (requests + 1)
 	if p <= 0 {
 		return 0
 	}
-	return min(math.Pow(p, 1/f.aggression), f.most)
+	return min(math.Pow(p, 1/f.aggression), f.maxProbability)
 }
 
 // Finish counts how a request ended that was let through. One that got no answer says nothing of the service.
@@ -120,75 +120,75 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 	if r.ResponseCode == 0 {
 		return
 	}
-	good := f.good(r)
-	f.history.add(time.Now(), good)
-	if good {
+	success := f.isSuccess(r)
+	f.history.add(time.Now(), success)
+	if success {
 		f.succeeded.Inc()
 	} else {
 		f.failed.Inc()
 	}
 }
 
-func (f *httpFilter) good(r *telemetry.Record) bool {
+func (f *httpFilter) isSuccess(r *telemetry.Record) bool {
 	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		return code >= 0 && slices.Contains(f.grpc, uint32(code)) //nolint:gosec // see before
+		return code >= 0 && slices.Contains(f.grpcSuccessCodes, uint32(code)) //nolint:gosec // see before
 	}
-	if len(f.http) == 0 {
+	if len(f.httpSuccessRanges) == 0 {
 		return r.ResponseCode < http.StatusInternalServerError
 	}
-	return slices.ContainsFunc(f.http, func(s *typev3.Int32Range) bool {
+	return slices.ContainsFunc(f.httpSuccessRanges, func(s *typev3.Int32Range) bool {
 		return int(s.GetStart()) <= r.ResponseCode && r.ResponseCode < int(s.GetEnd())
 	})
 }
 
 // history counts the requests of the last seconds.
-type history struct {
+type slidingWindow struct {
 	window time.Duration
 
 	mu      sync.Mutex
-	seconds []second // with requests, in their order
+	buckets []windowBucket // with requests, in their order
 }
 
-type second struct {
-	at                  time.Time
+type windowBucket struct {
+	start               time.Time
 	requests, successes float64
 }
 
-func (h *history) add(now time.Time, good bool) {
+func (h *slidingWindow) add(now time.Time, success bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.forget(now)
-	last := len(h.seconds) - 1
-	if last < 0 || now.Sub(h.seconds[last].at) >= time.Second {
-		h.seconds = append(h.seconds, second{at: now})
+	h.dropExpired(now)
+	last := len(h.buckets) - 1
+	if last < 0 || now.Sub(h.buckets[last].start) >= time.Second {
+		h.buckets = append(h.buckets, windowBucket{start: now})
 		last++
 	}
-	h.seconds[last].requests++
-	if good {
-		h.seconds[last].successes++
+	h.buckets[last].requests++
+	if success {
+		h.buckets[last].successes++
 	}
 }
 
 // forget drops what is older than the window.
-func (h *history) forget(now time.Time) {
+func (h *slidingWindow) dropExpired(now time.Time) {
 	old := 0
-	for old < len(h.seconds) && now.Sub(h.seconds[old].at) >= h.window {
+	for old < len(h.buckets) && now.Sub(h.buckets[old].start) >= h.window {
 		old++
 	}
-	h.seconds = append(h.seconds[:0], h.seconds[old:]...)
+	h.buckets = append(h.buckets[:0], h.buckets[old:]...)
 }
 
 // counts are those of the window, and how long ago the first of them was, in seconds.
-func (h *history) counts(now time.Time) (requests, successes, age float64) {
+func (h *slidingWindow) counts(now time.Time) (requests, successes, age float64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.forget(now)
-	for _, s := range h.seconds {
+	h.dropExpired(now)
+	for _, s := range h.buckets {
 		requests += s.requests
 		successes += s.successes
 	}
-	if len(h.seconds) > 0 {
-		age = math.Floor(now.Sub(h.seconds[0].at).Seconds())
+	if len(h.buckets) > 0 {
+		age = math.Floor(now.Sub(h.buckets[0].start).Seconds())
 	}
 	return requests, successes, age
 }

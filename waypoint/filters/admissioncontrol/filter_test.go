@@ -15,14 +15,14 @@ import (
 	admissionv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/admission_control/v3"
 )
 
-func build(t *testing.T, config string) *httpFilter {
-	c := Parse(t, &admissionv3.AdmissionControl{}, `{"success_criteria":{}}`)
-	proto.Merge(c, Parse(t, &admissionv3.AdmissionControl{}, config))
-	return Build(t, HTTP(metrics.NewStats()), "a", c).(*httpFilter)
+func buildFilter(t *testing.T, config string) *httpFilter {
+	c := ParseJSON(t, &admissionv3.AdmissionControl{}, `{"success_criteria":{}}`)
+	proto.Merge(c, ParseJSON(t, &admissionv3.AdmissionControl{}, config))
+	return MustCompile(t, HTTP(metrics.NewStats()), "a", c).(*httpFilter)
 }
 
 // What is refused of a service whose last requests went so well, by Envoy's formula.
-func TestProbability(t *testing.T) {
+func TestRejectionProbability(t *testing.T) {
 	for _, c := range []struct {
 		config              string
 		requests, successes float64
@@ -39,18 +39,18 @@ func TestProbability(t *testing.T) {
 		{`{"rps_threshold":{"default_value":11}}`, 100, 0, 0},
 		{`{"rps_threshold":{"default_value":10}}`, 100, 0, 0.8},
 	} {
-		f := build(t, c.config)
-		if got := f.probability(c.requests, c.successes, 10); math.Abs(got-c.want) > 0.01 {
+		f := buildFilter(t, c.config)
+		if got := f.rejectionProbability(c.requests, c.successes, 10); math.Abs(got-c.want) > 0.01 {
 			t.Errorf("%s, %v of %v: %v, want %v", c.config, c.successes, c.requests, got, c.want)
 		}
 	}
 }
 
 // A service fails, and a part of its requests is refused, until the bad ones are forgotten.
-func TestFailingService(t *testing.T) {
+func TestRejectsUntilFailuresExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := build(t, `{"sampling_window":"10s"}`)
-		refused := func(status int) (n int) {
+		f := buildFilter(t, `{"sampling_window":"10s"}`)
+		countRejected := func(status int) (n int) {
 			for range 1000 {
 				x := New("GET", "/")
 				if f.Request(x) == filter.Stop {
@@ -62,15 +62,15 @@ func TestFailingService(t *testing.T) {
 			}
 			return n
 		}
-		if n := refused(200); n != 0 {
+		if n := countRejected(200); n != 0 {
 			t.Errorf("%d of a good service", n)
 		}
 		time.Sleep(11 * time.Second)
-		if n := refused(503); n < 500 || n > 900 {
+		if n := countRejected(503); n < 500 || n > 900 {
 			t.Errorf("%d of a bad one", n)
 		}
 		time.Sleep(11 * time.Second)
-		if n := refused(404); n != 0 {
+		if n := countRejected(404); n != 0 {
 			t.Errorf("%d of one that is well again", n)
 		}
 	})

@@ -31,34 +31,34 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
-		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + what) }
+		counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + suffix) }
 		return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
 	})
-	return filter.WithRoutes(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
+	return filter.WithPerRoute(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
-		s.only = c.GetAllowedClients()
+		s.allowedClients = c.GetAllowedClients()
 		return s, err
 	})
 }
 
 // settings are those of the filter, or what a route puts in their place: nil is nothing.
 type settings struct {
-	clients map[[sha256.Size]byte]string // names by their keys' hashes: how long a look takes tells nothing of the keys
-	places  []*keyv3.KeySource
-	forward *keyv3.Forwarding
-	only    []string // clients that the route is for; none: all
+	clients        map[[sha256.Size]byte]string // names by their keys' hashes: how long a look takes tells nothing of the keys
+	keySources     []*keyv3.KeySource
+	forwarding     *keyv3.Forwarding
+	allowedClients []string // clients that the route is for; none: all
 }
 
-func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward *keyv3.Forwarding) (*settings, error) {
-	s := &settings{places: places, forward: forward}
-	for i, p := range s.places {
+func compile(credentials []*keyv3.Credential, keySources []*keyv3.KeySource, forward *keyv3.Forwarding) (*settings, error) {
+	s := &settings{keySources: keySources, forwarding: forward}
+	for i, p := range s.keySources {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
 			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
 		}
 	}
-	if h := strings.ToLower(s.forward.GetHeader()); h != "" && !callout.Sendable(h, "") {
+	if h := strings.ToLower(s.forwarding.GetHeader()); h != "" && !callout.CanSendHeader(h, "") {
 		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
 	}
 	for _, k := range credentials {
@@ -66,7 +66,7 @@ func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward
 			s.clients = map[[sha256.Size]byte]string{}
 		}
 		sum := sha256.Sum256([]byte(k.GetKey()))
-		if _, twice := s.clients[sum]; twice {
+		if _, duplicate := s.clients[sum]; duplicate {
 			return s, errors.New("credentials: duplicate key")
 		}
 		s.clients[sum] = k.GetClient()
@@ -82,22 +82,22 @@ type httpFilter struct {
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
-	if here, ok := x.PerRoute(f.Name()).(*settings); ok {
-		if s.only = here.only; here.clients != nil {
-			s.clients = here.clients
+	if routeSettings, ok := x.PerRoute(f.Name()).(*settings); ok {
+		if s.allowedClients = routeSettings.allowedClients; routeSettings.clients != nil {
+			s.clients = routeSettings.clients
 		}
-		if here.places != nil {
-			s.places = here.places
+		if routeSettings.keySources != nil {
+			s.keySources = routeSettings.keySources
 		}
-		s.forward = cmp.Or(here.forward, s.forward)
+		s.forwarding = cmp.Or(routeSettings.forwarding, s.forwarding)
 	}
 	key := ""
-	for i := 0; i < len(s.places) && key == ""; i++ {
-		key = find(x.Request, s.places[i])
+	for i := 0; i < len(s.keySources) && key == ""; i++ {
+		key = extractKey(x.Request, s.keySources[i])
 	}
 	client, known := s.clients[sha256.Sum256([]byte(key))]
 	switch {
-	case len(s.places) == 0:
+	case len(s.keySources) == 0:
 		return f.deny(x, "missing_key_sources")
 	case len(s.clients) == 0:
 		return f.deny(x, "missing_credentials")
@@ -105,19 +105,19 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return f.deny(x, "missing_api_key")
 	case !known:
 		return f.deny(x, "unknown_api_key")
-	case len(s.only) > 0 && !slices.Contains(s.only, client):
+	case len(s.allowedClients) > 0 && !slices.Contains(s.allowedClients, client):
 		f.forbidden.Inc()
 		return x.Reply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Why: fmt.Sprintf("client %q is not allowed on this route", client),
+			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Reason: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
 	f.allowed.Inc()
-	if s.forward.GetHideCredentials() {
-		for _, p := range s.places {
-			hide(x.Request, p)
+	if s.forwarding.GetHideCredentials() {
+		for _, p := range s.keySources {
+			removeKey(x.Request, p)
 		}
 	}
-	if h := s.forward.GetHeader(); h != "" {
+	if h := s.forwarding.GetHeader(); h != "" {
 		x.Request.Fields.SetName(strings.ToLower(h), client)
 	}
 	return filter.Continue
@@ -126,30 +126,30 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
 	f.unauthorized.Inc()
 	return x.Reply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details, Cause: failures.BadRequest, Why: strings.ReplaceAll(details, "_", " "),
+		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details, Cause: failures.BadRequest, Reason: strings.ReplaceAll(details, "_", " "),
 	})
 }
 
-func find(h *message.Head, at *keyv3.KeySource) (key string) {
+func extractKey(h *message.Head, source *keyv3.KeySource) (key string) {
 	switch {
-	case at.GetHeader() != "":
-		key, _ = h.Get(strings.ToLower(at.GetHeader()))
+	case source.GetHeader() != "":
+		key, _ = h.Get(strings.ToLower(source.GetHeader()))
 		key = strings.TrimPrefix(key, "Bearer ")
-	case at.GetQuery() != "":
-		key, _, _ = h.Parameter(at.GetQuery(), message.Decoded)
+	case source.GetQuery() != "":
+		key, _, _ = h.QueryParam(source.GetQuery(), message.PercentDecode)
 	default:
-		key, _, _ = h.Cookie(at.GetCookie())
+		key, _, _ = h.Cookie(source.GetCookie())
 	}
 	return key
 }
 
-func hide(h *message.Head, at *keyv3.KeySource) {
+func removeKey(h *message.Head, source *keyv3.KeySource) {
 	switch {
-	case at.GetHeader() != "":
-		h.Fields.DelName(strings.ToLower(at.GetHeader()))
-	case at.GetQuery() != "":
-		h.DelParameter(at.GetQuery())
+	case source.GetHeader() != "":
+		h.Fields.DelName(strings.ToLower(source.GetHeader()))
+	case source.GetQuery() != "":
+		h.DelQueryParam(source.GetQuery())
 	default:
-		h.DelCookie(at.GetCookie())
+		h.DelCookie(source.GetCookie())
 	}
 }

@@ -33,36 +33,36 @@ import (
 
 // HTTP returns the compiler. Counters go to stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 			return nil, errors.New("allow_missing: requires emit_dynamic_metadata")
 		}
-		list, err := newUsers(c.GetUsers(), c.GetRealm())
+		list, err := parseUserList(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			Named: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
-			allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(), list: list,
+			Named: name, usernameHeader: strings.ToLower(c.GetForwardUsernameHeader()), authHeader: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+			allowMissing: c.GetAllowMissing(), emitMetadata: c.GetEmitDynamicMetadata(), users: list,
 			allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
 		}, err
 	})
-	return filter.WithRoutes(out, func(c *basicv3.BasicAuthPerRoute) (any, error) { return newUsers(c.GetUsers(), c.GetRealm()) })
+	return filter.WithPerRoute(out, func(c *basicv3.BasicAuthPerRoute) (any, error) { return parseUserList(c.GetUsers(), c.GetRealm()) })
 }
 
 // users are who may pass.
-type users struct {
+type userList struct {
 	hashes map[string]string // of passwords, by name: SHA-1 in base64
 	realm  string            // "" is the address that was asked for
 }
 
 // newUsers reads a list as htpasswd -s writes it.
-func newUsers(source *corev3.DataSource, realm string) (*users, error) {
-	list, err := callout.Inline(source)
+func parseUserList(source *corev3.DataSource, realm string) (*userList, error) {
+	list, err := callout.InlineData(source)
 	if err != nil {
 		return nil, fmt.Errorf("users: %w", err)
 	}
 	out := map[string]string{}
-	number := 0
+	lineNumber := 0
 	for line := range strings.Lines(string(list)) {
-		number++
+		lineNumber++
 		line = strings.TrimRight(line, "\r\n")
 		if line == "" || line[0] == '#' {
 			continue
@@ -71,7 +71,7 @@ func newUsers(source *corev3.DataSource, realm string) (*users, error) {
 		sha, isSHA := strings.CutPrefix(hash, "{SHA}")
 		switch {
 		case !ok || name == "" || hash == "":
-			return nil, fmt.Errorf("users: line %d must have the form name:hash", number)
+			return nil, fmt.Errorf("users: line %d must have the form name:hash", lineNumber)
 		case out[name] != "":
 			return nil, fmt.Errorf("users: duplicate user %q", name)
 		case !isSHA || len(sha) != 28:
@@ -79,30 +79,30 @@ func newUsers(source *corev3.DataSource, realm string) (*users, error) {
 		}
 		out[name] = sha
 	}
-	return &users{out, realm}, nil
+	return &userList{out, realm}, nil
 }
 
 type httpFilter struct {
 	filter.Named
-	forward, from   string // headers
-	allowMissing    bool
-	emit            bool
-	list            *users
-	allowed, denied *metrics.Counter
+	usernameHeader, authHeader string // headers
+	allowMissing               bool
+	emitMetadata               bool
+	users                      *userList
+	allowed, denied            *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	list := f.list
-	if own, ok := x.PerRoute(f.Name()).(*users); ok {
-		list = &users{own.hashes, cmp.Or(own.realm, f.list.realm)}
+	list := f.users
+	if routeUsers, ok := x.PerRoute(f.Name()).(*userList); ok {
+		list = &userList{routeUsers.hashes, cmp.Or(routeUsers.realm, f.users.realm)}
 	}
-	credentials, there := x.Request.Joined(f.from) // of two lines the endpoint might believe the other one
+	credentials, present := x.Request.Joined(f.authHeader) // of two lines the endpoint might believe the other one
 	encoded, basic := strings.CutPrefix(credentials, "Basic ")
-	if (!there || !basic) && f.allowMissing {
+	if (!present || !basic) && f.allowMissing {
 		return filter.Continue
 	}
 	switch {
-	case !there:
+	case !present:
 		return f.deny(x, list, "Missing username and password.", "no_credential_for_basic_auth")
 	case !basic:
 		return f.deny(x, list, "Expected 'Basic' authentication scheme.", "invalid_scheme_for_basic_auth")
@@ -112,38 +112,38 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if err != nil || !ok {
 		return f.deny(x, list, "Invalid basic credential format.", "invalid_format_for_basic_auth")
 	}
-	if !list.has(name, password) {
+	if !list.verifyPassword(name, password) {
 		return f.deny(x, list, "Invalid username/password combination.", "invalid_credential_for_basic_auth")
 	}
-	if f.forward != "" {
-		x.Request.Fields.SetName(f.forward, name)
+	if f.usernameHeader != "" {
+		x.Request.Fields.SetName(f.usernameHeader, name)
 	}
-	if f.emit {
+	if f.emitMetadata {
 		x.Metadata.SetString(f.Name(), "username", name)
 	}
 	f.allowed.Inc()
 	return filter.Continue
 }
 
-func (u *users) has(name, password string) bool {
+func (u *userList) verifyPassword(name, password string) bool {
 	sum := sha1.Sum([]byte(password)) //nolint:gosec // the format of the list
 	want, ok := u.hashes[name]
 	return subtle.ConstantTimeCompare([]byte(base64.StdEncoding.EncodeToString(sum[:])), []byte(want)) == 1 && ok
 }
 
 // longestRealm is how much of an address is a realm. It is Envoy's.
-const longestRealm = 256
+const maxRealmPathLen = 256
 
-func (f *httpFilter) deny(x *filter.Exchange, list *users, why, details string) filter.Action {
+func (f *httpFilter) deny(x *filter.Exchange, list *userList, reason, details string) filter.Action {
 	f.denied.Inc()
 	realm := list.realm
 	if realm == "" {
 		path := x.Request.Path
-		realm = x.Request.Scheme + "://" + x.Request.Authority + path[:min(len(path), longestRealm)]
+		realm = x.Request.Scheme + "://" + x.Request.Authority + path[:min(len(path), maxRealmPathLen)]
 	}
 	realm = strings.ReplaceAll(strings.ReplaceAll(realm, `\`, `\\`), `"`, `\"`) // a quote would end it
 	return x.Reply(filter.Reply{
-		Status: http.StatusUnauthorized, Body: "User authentication failed. " + why, Details: details,
-		Cause: failures.BadRequest, Why: why, Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
+		Status: http.StatusUnauthorized, Body: "User authentication failed. " + reason, Details: details,
+		Cause: failures.BadRequest, Reason: reason, Headers: []string{"www-authenticate", `Basic realm="` + realm + `"`},
 	})
 }

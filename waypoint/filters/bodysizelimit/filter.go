@@ -24,14 +24,14 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
-		return &httpFilter{Named: name, most: c.GetMaxRequestBytes().GetValue()}, nil
+	return filter.NewCompiler(func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
+		return &httpFilter{Named: name, maxBytes: c.GetMaxRequestBytes().GetValue()}, nil
 	})
 }
 
 type httpFilter struct {
 	filter.Named
-	most uint64
+	maxBytes uint64
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -40,29 +40,29 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	}
 	switch n, err := strconv.ParseUint(x.Request.Fields.Value(header.ContentLength), 10, 64); {
 	case err != nil:
-		x.PassBody(&counted{f: f})
-	case n > f.most: // the codecs hold a body to the length that it announces
-		return x.Reply(f.tooLong("content length too large"))
+		x.AddBodyFilter(&limitedBody{f: f})
+	case n > f.maxBytes: // the codecs hold a body to the length that it announces
+		return x.Reply(f.tooLargeReply("content length too large"))
 	}
 	return filter.Continue
 }
 
-func (f *httpFilter) tooLong(text string) filter.Reply {
-	r := callout.TooLong(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s", f.most, f.Name()))
-	r.Body = text
+func (f *httpFilter) tooLargeReply(body string) filter.Reply {
+	r := callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s", f.maxBytes, f.Name()))
+	r.Body = body
 	return r
 }
 
 // counted is a body whose length nobody knows.
-type counted struct {
-	f    *httpFilter
-	came uint64
+type limitedBody struct {
+	f        *httpFilter
+	received uint64
 }
 
 // Data implements [filter.Body].
-func (c *counted) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if c.came += uint64(len(p)); c.came > c.f.most {
-		return nil, new(c.f.tooLong("request too long"))
+func (c *limitedBody) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if c.received += uint64(len(p)); c.received > c.f.maxBytes {
+		return nil, new(c.f.tooLargeReply("request too long"))
 	}
 	return p, nil
 }

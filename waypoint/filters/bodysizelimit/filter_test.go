@@ -11,11 +11,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-func TestLimit(t *testing.T) {
-	f := filtertest.Build(t, HTTP(), "limit", filtertest.Parse(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
+func TestOversizedBodyIsRejected(t *testing.T) {
+	f := filtertest.MustCompile(t, HTTP(), "limit", filtertest.ParseJSON(t, &limitv3.BodySizeLimit{}, `{"max_request_bytes": 5}`))
 	for _, c := range []struct {
-		what, header string
-		pieces       []string
+		name, header string
+		chunks       []string
 		want         int
 	}{
 		{"as long as it may be", "content-length: 5", []string{"12345"}, 0},
@@ -24,15 +24,15 @@ func TestLimit(t *testing.T) {
 		{"in too many pieces", "a: b", []string{"123", "45", "6"}, http.StatusRequestEntityTooLarge},
 	} {
 		x := filtertest.New("POST", "/", c.header)
-		filtertest.LifeOf(x).Body = []byte{}
+		filtertest.CallbacksOf(x).Body = []byte{}
 		f.Request(x)
 		got := x.TakeReply().Status
-		_, err := filtertest.Pass(x, nil, c.pieces...)
+		_, err := filtertest.RunBodyFilters(x, nil, c.chunks...)
 		if r, ok := errors.AsType[*filter.Reply](err); ok {
 			got = r.Status
 		}
 		if got != c.want {
-			t.Errorf("%s: %d, want %d", c.what, got, c.want)
+			t.Errorf("%s: %d, want %d", c.name, got, c.want)
 		}
 	}
 }

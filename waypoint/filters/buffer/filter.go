@@ -24,46 +24,48 @@ import (
 )
 
 // limit is the longest body, in bytes.
-type limit int
+type bodyLimit int
 
 // off is the limit of routes that the filter leaves alone.
-const off limit = -1
+const bufferingDisabled bodyLimit = -1
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
-		return &httpFilter{Named: name, most: limitOf(c)}, nil
+	out := filter.NewCompiler(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
+		return &httpFilter{Named: name, maxBytes: configuredLimit(c)}, nil
 	})
-	return filter.WithRoutes(out, func(c *bufferv3.BufferPerRoute) (any, error) {
+	return filter.WithPerRoute(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
-			return off, nil
+			return bufferingDisabled, nil
 		}
-		return limitOf(c.GetBuffer()), nil
+		return configuredLimit(c.GetBuffer()), nil
 	})
 }
 
-func limitOf(c *bufferv3.Buffer) limit { return limit(c.GetMaxRequestBytes().GetValue()) }
+func configuredLimit(c *bufferv3.Buffer) bodyLimit {
+	return bodyLimit(c.GetMaxRequestBytes().GetValue())
+}
 
 type httpFilter struct {
 	filter.Named
-	most limit
+	maxBytes bodyLimit
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	most := filter.At(x, f.Name(), f.most)
-	if most == off {
+	maxBytes := filter.PerRouteOr(x, f.Name(), f.maxBytes)
+	if maxBytes == bufferingDisabled {
 		return filter.Continue
 	}
-	x.SetBodyLimit(int(most))
-	body, complete, err := x.ReadBody(int(most) + 1) // one byte more tells a body that is too long
+	x.SetBodyLimit(int(maxBytes))
+	body, complete, err := x.ReadBody(int(maxBytes) + 1) // one byte more tells a body that is too long
 	switch {
 	case err != nil:
 		return filter.Abandon
-	case !complete || len(body) > int(most):
-		return x.Reply(callout.TooLong(fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", most)))
+	case !complete || len(body) > int(maxBytes):
+		return x.Reply(callout.PayloadTooLargeReply(fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", maxBytes)))
 	}
 	if !x.Request.Fields.Has(header.ContentLength) {
 		x.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))

@@ -9,37 +9,37 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-func TestLimit(t *testing.T) {
-	f := filtertest.Build(t, HTTP(), "limit", filtertest.Parse(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
-	wider := filtertest.Parse(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
-	disabled := filtertest.Parse(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
+func TestBuffersBodyUpToLimit(t *testing.T) {
+	f := filtertest.MustCompile(t, HTTP(), "limit", filtertest.ParseJSON(t, &bufferv3.Buffer{}, `{"max_request_bytes": 5}`))
+	wider := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"buffer": {"max_request_bytes": 10}}`)
+	disabled := filtertest.ParseJSON(t, &bufferv3.BufferPerRoute{}, `{"disabled": true}`)
 	for _, c := range []struct {
-		what, body string // "" is none
+		name, body string // "" is none
 		route      *bufferv3.BufferPerRoute
 		upgrade    string
 		status     int
 		length     string // what the endpoint gets as content-length
 	}{
-		{what: "no body"},
-		{what: "a short one", body: "abc", length: "3"},
-		{what: "the longest", body: "abcde", length: "5"},
-		{what: "one byte more", body: "abcdef", status: 413},
-		{what: "a route with a limit of its own", body: "abcdef", route: wider, length: "6"},
-		{what: "a route without one", body: "abcdefghijklm", route: disabled},
-		{what: "what follows an upgrade", body: "abcdefghijklm", upgrade: "websocket"},
+		{name: "no body"},
+		{name: "a short one", body: "abc", length: "3"},
+		{name: "the longest", body: "abcde", length: "5"},
+		{name: "one byte more", body: "abcdef", status: 413},
+		{name: "a route with a limit of its own", body: "abcdef", route: wider, length: "6"},
+		{name: "a route without one", body: "abcdefghijklm", route: disabled},
+		{name: "what follows an upgrade", body: "abcdefghijklm", upgrade: "websocket"},
 	} {
-		t.Run(c.what, func(t *testing.T) {
+		t.Run(c.name, func(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Request.Upgrade = c.upgrade
 			if c.body != "" {
-				filtertest.LifeOf(x).Body = []byte(c.body)
+				filtertest.CallbacksOf(x).Body = []byte(c.body)
 			}
 			if c.route != nil {
 				config, err := HTTP().NewRoute(c.route)
 				if err != nil {
 					t.Fatal(err)
 				}
-				filtertest.Route(x, config)
+				filtertest.SetPerRoute(x, config)
 			}
 			action := f.Request(x)
 			if r := x.TakeReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {

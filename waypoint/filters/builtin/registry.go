@@ -76,14 +76,14 @@ type Dependencies struct {
 	Audit io.Writer
 	// Decisions and Denials are told what policy decides; see rbac.Options.
 	Decisions *metrics.Decisions
-	Denials   *rbac.Denials
+	Denials   *rbac.DenialLogger
 	// Format is what format strings take from the process.
 	Format format.Options
 	// Clusters lead to the services that filters ask; Node is what these know us by (node.cluster). Services is told which of these fail, and Log gets
 	// lines of scripts.
 	Clusters *cluster.Manager
 	Node     string
-	Services *callout.Services
+	Services *callout.OutageTracker
 	Log      *slog.Logger
 	// Budget limits the memory that filters hold; see proxy.Parts.
 	Budget *h2.Budget
@@ -93,7 +93,7 @@ type Dependencies struct {
 	Compression map[string]compressor.Library
 }
 
-func (d *Dependencies) plugins() wasm.Options {
+func (d *Dependencies) wasmOptions() wasm.Options {
 	o := d.Plugins
 	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.Format.CEL, d.Log
 	o.Budget = d.Budget
@@ -102,9 +102,9 @@ func (d *Dependencies) plugins() wasm.Options {
 
 // Registry returns the list.
 func Registry(d Dependencies) filter.Registry {
-	policy := rbac.Options{Stats: d.Stats, Audit: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
-	parts := deps.Parts{
-		Stats: d.Stats, Routes: route.Options{Format: d.Format, Node: d.Node}, Clusters: d.Clusters, Services: d.Services,
+	policy := rbac.Options{Stats: d.Stats, AuditWriter: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
+	deps := deps.Deps{
+		Stats: d.Stats, Routes: route.Options{Format: d.Format, NodeCluster: d.Node}, Clusters: d.Clusters, Services: d.Services,
 		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
 	}
 	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
@@ -131,20 +131,20 @@ func Registry(d Dependencies) filter.Registry {
 			"envoy.extensions.filters.http.set_metadata.v3.Config":                      setmetadata.HTTP(d.Stats),
 			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":          jsontometadata.HTTP(d.Stats),
 			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":                     iptagging.HTTP(d.Stats),
-			"envoy.extensions.filters.http.lua.v3.Lua":                                  lua.HTTP(parts),
-			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":           localratelimit.HTTP(parts),
-			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                      ratelimit.HTTP(parts),
-			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                       extauthz.HTTP(parts),
+			"envoy.extensions.filters.http.lua.v3.Lua":                                  lua.HTTP(deps),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":           localratelimit.HTTP(deps),
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                      ratelimit.HTTP(deps),
+			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                       extauthz.HTTP(deps),
 			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl":       admissioncontrol.HTTP(d.Stats),
 			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.HTTP(d.Stats),
-			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":               extproc.HTTP(parts),
-			"envoy.extensions.filters.http.wasm.v3.Wasm":                                wasm.HTTP(d.plugins()),
-			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication":              jwtauthn.HTTP(parts),
+			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":               extproc.HTTP(deps),
+			"envoy.extensions.filters.http.wasm.v3.Wasm":                                wasm.HTTP(d.wasmOptions()),
+			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication":              jwtauthn.HTTP(deps),
 			"stats.PluginConfig": stats.HTTP(d.Mesh),
 		},
 		Network: map[string]filter.Compiler[filter.Network]{
 			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.Network(policy),
-			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(parts),
+			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(deps),
 			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.Network(d.Stats),
 			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
 			"envoy.extensions.filters.network.set_filter_state.v3.Config":          setfilterstate.Network(d.Format),

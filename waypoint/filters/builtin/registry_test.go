@@ -21,20 +21,20 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
 )
 
-var web = &telemetry.Peer{Workload: "web", Namespace: "shop"}
+var webPeer = &telemetry.Peer{Workload: "web", Namespace: "shop"}
 
-func registry() (filter.Registry, *metrics.Registry) {
+func newTestRegistry() (filter.Registry, *metrics.Registry) {
 	m := metrics.NewRegistry(metrics.MeshOptions{}, slog.New(slog.DiscardHandler))
 	return builtin.Registry(builtin.Dependencies{Stats: m.Stats, Mesh: m.Mesh, Peer: func(a netip.Addr) *telemetry.Peer {
 		if a == netip.MustParseAddr("10.0.0.1") {
-			return web
+			return webPeer
 		}
 		return nil
 	}}), m
 }
 
 // samples are the resources that a real istiod sent.
-func samples(t testing.TB) (res config.Resources) {
+func loadIstiodSamples(t testing.TB) (res config.Resources) {
 	t.Helper()
 	for _, f := range []string{"lds", "cds", "eds"} {
 		b, err := os.ReadFile("../../config/testdata/" + f + ".json")
@@ -59,13 +59,13 @@ func samples(t testing.TB) (res config.Resources) {
 			if name == nil {
 				name = fields.ByName("cluster_name")
 			}
-			res.Of(a.GetTypeUrl(), true)[m.ProtoReflect().Get(name).String()] = config.Resource{Raw: a.GetValue()}
+			res.ByType(a.GetTypeUrl(), true)[m.ProtoReflect().Get(name).String()] = config.Resource{Raw: a.GetValue()}
 		}
 	}
 	return res
 }
 
-func names(chain *compiled.Chain) string {
+func httpFilterNames(chain *compiled.Chain) string {
 	var s []string
 	for _, f := range chain.HTTP.Filters {
 		s = append(s, f.Name())
@@ -75,43 +75,43 @@ func names(chain *compiled.Chain) string {
 
 // TestFromTheTunnelToTheVerdict follows a request through the filters of both its chains, as the samples have them: a CONNECT
 // to the HBONE port, and inside it requests to a Service of which only GET is allowed, and a connection to its TCP port.
-func TestFromTheTunnelToTheVerdict(t *testing.T) {
-	filters, m := registry()
-	p, report := config.New(config.Options{Filters: filters}).Compile(samples(t))
-	for _, r := range report.Refusals {
+func TestIstiodChainsEnforcePolicy(t *testing.T) {
+	filters, m := newTestRegistry()
+	p, report := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(t))
+	for _, r := range report.FailedParts {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
 	for _, n := range report.Notes {
 		t.Errorf("note: %s: %s", n.Resource, n.Text)
 	}
-	outside := p.Listeners[0].Chain
-	if got := names(outside); got != "waypoint_downstream_peer_metadata connect_authority" {
+	outerChain := p.Listeners[0].Chain
+	if got := httpFilterNames(outerChain); got != "waypoint_downstream_peer_metadata connect_authority" {
 		t.Fatalf("connect_terminate has %s", got)
 	}
-	inside := p.Clusters["main_internal"].Internal
-	if inside == nil {
+	internalListener := p.Clusters["main_internal"].InternalListener
+	if internalListener == nil {
 		t.Fatal("main_internal leads nowhere")
 	}
 
 	hbone := filter.Conn{TLS: true, PeerURISAN: Principal, LocalURISAN: "spiffe://cluster.local/ns/shop/sa/waypoint",
 		Remote: netip.MustParseAddrPort("10.0.0.1:4321"), Local: netip.MustParseAddrPort("10.0.0.9:15008")}
 	tunnel := func(authority string) *filter.Conn {
-		own := hbone // each CONNECT has its own
-		x := On(&own, "CONNECT", "", ":authority: "+authority)
-		for _, f := range outside.HTTP.Filters {
+		connCopy := hbone // each CONNECT has its own
+		x := NewOnConn(&connCopy, "CONNECT", "", ":authority: "+authority)
+		for _, f := range outerChain.HTTP.Filters {
 			if f.Request(x) != filter.Continue {
 				t.Fatalf("%s stopped the CONNECT", f.Name())
 			}
 		}
-		c := &filter.Conn{ID: 1, Peer: own.Peer}
-		x.State.Upstream(nil, &c.State)
-		local, _ := c.State.Get(filter.OriginalDstLocal)
-		remote, _ := c.State.Get(filter.OriginalDstRemote)
+		c := &filter.Conn{ID: 1, Peer: connCopy.Peer}
+		x.State.CopyShared(nil, &c.State)
+		local, _ := c.State.Get(filter.OriginalDstLocalKey)
+		remote, _ := c.State.Get(filter.OriginalDstRemoteKey)
 		c.Local, c.Remote = netip.MustParseAddrPort(local), netip.MustParseAddrPort(remote)
 		return c
 	}
 	vip := ""
-	inside.Ranges.All(func(prefix netip.Prefix, match *compiled.PortMatch) {
+	internalListener.Addresses.ForEach(func(prefix netip.Prefix, match *compiled.PortMatch) {
 		if match.Ports[5000] != nil && match.Ports[9000] != nil {
 			vip = prefix.Addr().String()
 		}
@@ -121,15 +121,15 @@ func TestFromTheTunnelToTheVerdict(t *testing.T) {
 	}
 
 	c := tunnel(vip + ":5000")
-	chain := inside.Lookup("", c.Local).ForProtocol(compiled.HTTP11)
+	chain := internalListener.Lookup("", c.Local).ForProtocol(compiled.HTTP11)
 	if chain.HTTP == nil || !strings.HasPrefix(chain.Name, "inbound-vip|5000|http|") {
 		t.Fatalf("port 5000 leads to %q", chain.Name)
 	}
-	if got := names(chain); got != "envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors waypoint_upstream_peer_metadata istio.stats" {
+	if got := httpFilterNames(chain); got != "envoy.filters.http.rbac envoy.filters.http.grpc_stats envoy.filters.http.fault envoy.filters.http.cors waypoint_upstream_peer_metadata istio.stats" {
 		t.Errorf("the chain has %s", got)
 	}
 	for method, want := range map[string]string{"GET": "", "POST": "rbac_access_denied_matched_policy[none]"} {
-		x := On(c, method, "/hello")
+		x := NewOnConn(c, method, "/hello")
 		x.Record.Source = c.Peer
 		got := ""
 		for _, f := range chain.HTTP.Filters {
@@ -150,9 +150,9 @@ func TestFromTheTunnelToTheVerdict(t *testing.T) {
 	}
 
 	c = tunnel(vip + ":9000")
-	chain = inside.Lookup("", c.Local).ForProtocol(compiled.Unknown)
+	chain = internalListener.Lookup("", c.Local).ForProtocol(compiled.UnknownProtocol)
 	denied := ""
-	for _, f := range chain.Network {
+	for _, f := range chain.NetworkFilters {
 		if d := f.Connect(c); d != nil {
 			denied = d.Details
 		}
@@ -160,7 +160,7 @@ func TestFromTheTunnelToTheVerdict(t *testing.T) {
 	if denied != "rbac_access_denied_matched_policy[none]" {
 		t.Errorf("TCP: %q", denied)
 	}
-	if c.Peer != web {
+	if c.Peer != webPeer {
 		t.Errorf("the client is %+v", c.Peer)
 	}
 
@@ -179,8 +179,8 @@ func TestFromTheTunnelToTheVerdict(t *testing.T) {
 }
 
 // Filters that decide who may pass are absent until they do; then the chain that has one is refused.
-func TestDecidingFiltersAreAbsentOrWhole(t *testing.T) {
-	filters, _ := registry()
+func TestNilConfigIsRejected(t *testing.T) {
+	filters, _ := newTestRegistry()
 	for _, name := range []string{} {
 		if _, ok := filters.HTTP[name]; ok {
 			t.Errorf("%s is in the list", name)
@@ -195,10 +195,10 @@ func TestDecidingFiltersAreAbsentOrWhole(t *testing.T) {
 
 // BenchmarkRequest is what the filters of istiod's chain cost a request.
 func BenchmarkRequest(b *testing.B) {
-	filters, _ := registry()
-	p, _ := config.New(config.Options{Filters: filters}).Compile(samples(b))
+	filters, _ := newTestRegistry()
+	p, _ := config.New(config.Options{Filters: filters}).Compile(loadIstiodSamples(b))
 	var chain *compiled.Chain
-	p.Clusters["main_internal"].Internal.Ranges.All(func(_ netip.Prefix, match *compiled.PortMatch) {
+	p.Clusters["main_internal"].InternalListener.Addresses.ForEach(func(_ netip.Prefix, match *compiled.PortMatch) {
 		if m := match.Ports[5000]; m != nil {
 			chain = m.ForProtocol(compiled.HTTP11)
 		}

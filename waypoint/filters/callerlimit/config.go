@@ -55,11 +55,11 @@ type limit struct {
 	// definition is equal for limits that can share their buckets across a push.
 	definition string
 	rate       rate
-	per        per
+	groupBy    grouping
 	dryRun     bool
-	match      authz.Chain // nil if the limit applies to all requests
+	conditions authz.Chain // nil if the limit applies to all requests
 
-	table    *table
+	table    *bucketTable
 	exceeded *atomic.Uint64
 }
 
@@ -111,17 +111,17 @@ func (spec Limit) compile(namespace string) (*limit, error) {
 		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.Rate)
 	}
 	l := &limit{rate: rate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
-	if l.per, err = parsePer(spec.Per); err != nil {
+	if l.groupBy, err = parseGrouping(spec.Per); err != nil {
 		return nil, fmt.Errorf("per: %w", err)
 	}
-	if l.per.kind != "" {
-		l.summary += " per " + l.per.String()
+	if l.groupBy.kind != "" {
+		l.summary += " per " + l.groupBy.String()
 	}
-	if l.match, err = spec.Match.compile(namespace); err != nil {
+	if l.conditions, err = spec.Match.compile(namespace); err != nil {
 		return nil, err
 	}
 	conditions, err := json.Marshal(spec.Match)
-	l.definition = fmt.Sprintf("%v %s %s", l.rate, l.per, conditions)
+	l.definition = fmt.Sprintf("%v %s %s", l.rate, l.groupBy, conditions)
 	return l, err
 }
 

@@ -38,9 +38,9 @@ type Registry struct {
 	start  time.Time
 	seed   maphash.Seed // random, so that a client cannot construct colliding keys
 
-	locks    filter.Shared[string, sync.Mutex]
-	tables   filter.Shared[tableKey, table]
-	counters filter.Shared[Series, atomic.Uint64]
+	locks    filter.WeakCache[string, sync.Mutex]
+	tables   filter.WeakCache[tableKey, bucketTable]
+	counters filter.WeakCache[Series, atomic.Uint64]
 }
 
 // A tableKey identifies the buckets of one limit across pushes.
@@ -82,12 +82,12 @@ func (r *Registry) Extension(plugin string) extend.Extension {
 			limit.exceeded = getOrCreate(&r.counters, Series{plugin, limit.name, limit.dryRun})
 			seen[limit.definition]++
 		}
-		return extend.Hooks{Request: l.request}
+		return extend.Hooks{Request: l.onRequest}
 	})
 }
 
-func getOrCreate[K comparable, V any](s *filter.Shared[K, V], key K) *V {
-	v, _ := s.Get(key, func() (*V, error) { return new(V), nil })
+func getOrCreate[K comparable, V any](s *filter.WeakCache[K, V], key K) *V {
+	v, _ := s.GetOrCreate(key, func() (*V, error) { return new(V), nil })
 	return v
 }
 
@@ -108,7 +108,7 @@ type charge struct {
 	wait  time.Duration // until the bucket has a token; zero if it has one now
 }
 
-func (l *limiter) request(r *extend.Request) *extend.Reply {
+func (l *limiter) onRequest(r *extend.Request) *extend.Reply {
 	x := extension.Unwrap(r)
 	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share buckets.
 	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
@@ -117,16 +117,16 @@ func (l *limiter) request(r *extend.Request) *extend.Reply {
 	var storage [maxLimits]charge
 	charges := storage[:0]
 	for _, limit := range l.limits {
-		if limit.match != nil && !rbac.Allows(limit.match, x) {
+		if limit.conditions != nil && !rbac.Allows(limit.conditions, x) {
 			continue
 		}
 		key := bucketKey{id: owner, owner: owner} // A request without a value is limited by client.
-		if scope, value, ok := limit.per.value(r); ok {
+		if scope, value, ok := limit.groupBy.bucketValue(r); ok {
 			key.id = l.hash(service, scope, value)
 		}
 		charges = append(charges, charge{limit: limit, key: key})
 	}
-	longest := l.take(charges)
+	longest := l.takeTokens(charges)
 	for _, c := range charges {
 		if c.wait > 0 && (longest == nil || !c.limit.dryRun) {
 			c.limit.exceeded.Add(1)
@@ -142,7 +142,7 @@ func (l *limiter) request(r *extend.Request) *extend.Reply {
 	return &extend.Reply{
 		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
 		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
-		Why:    l.describe(longest.limit, r),
+		Why:    l.describeRejection(longest.limit, r),
 	}
 }
 
@@ -156,7 +156,7 @@ func (l *limiter) hash(service, scope, value string) uint64 {
 //
 // Dry runs behave among themselves as if they were enforced: if one has no token,
 // none of them is charged.
-func (l *limiter) take(charges []charge) (longest *charge) {
+func (l *limiter) takeTokens(charges []charge) (longest *charge) {
 	if len(charges) == 0 {
 		return nil
 	}
@@ -184,21 +184,21 @@ func (l *limiter) take(charges []charge) (longest *charge) {
 }
 
 // describe names the limit and the caller for the log and the admin UI.
-func (l *limiter) describe(limit *limit, r *extend.Request) string {
-	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.per.caller(r), limit.name, limit.summary, l.plugin)
+func (l *limiter) describeRejection(limit *limit, r *extend.Request) string {
+	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.groupBy.describeCaller(r), limit.name, limit.summary, l.plugin)
 }
 
 func (l *limiter) logDryRun(limit *limit, r *extend.Request, service string) {
-	kind := eventlog.Kind{What: "rate limit dry run", Where: service, Route: l.plugin + " " + limit.name}
+	kind := eventlog.Kind{Cause: "rate limit dry run", Location: service, Route: l.plugin + " " + limit.name}
 	if example := l.registry.events.Count(kind); example != nil {
-		example.Show(dryRunEvent{strings.Clone(service), l.describe(limit, r)})
+		example.SetExample(dryRunEvent{strings.Clone(service), l.describeRejection(limit, r)})
 	}
 }
 
 type dryRunEvent struct{ service, reason string }
 
 // Line implements [eventlog.Event].
-func (e dryRunEvent) Line() (slog.Level, string, []slog.Attr) {
+func (e dryRunEvent) LogLine() (slog.Level, string, []slog.Attr) {
 	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
 		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}
 }

@@ -72,7 +72,7 @@ func newRequest(words string) *filter.Exchange {
 }
 
 // send returns "ok", or the Retry-After header of the rejection.
-func send(f filter.HTTP, words string) string {
+func sendRequest(f filter.HTTP, words string) string {
 	x := newRequest(words)
 	if f.Request(x) == filter.Continue {
 		return "ok"
@@ -131,7 +131,7 @@ func TestLimits(t *testing.T) {
 					} else if text, ok := strings.CutPrefix(step, "wait "); ok {
 						d, _ := time.ParseDuration(text)
 						time.Sleep(d)
-					} else if words, want, _ := strings.Cut(step, "=> "); send(f, words) != want {
+					} else if words, want, _ := strings.Cut(step, "=> "); sendRequest(f, words) != want {
 						t.Fatalf("step %d (%s) has another result", i, step)
 					}
 				}
@@ -140,7 +140,7 @@ func TestLimits(t *testing.T) {
 	}
 }
 
-func TestRejection(t *testing.T) {
+func TestRejectionReply(t *testing.T) {
 	const client = "spiffe://cluster.local/ns/web/sa/front"
 	for config, want := range map[string]string{
 		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
@@ -152,8 +152,8 @@ func TestRejection(t *testing.T) {
 		f.Request(x)
 		f.Request(x)
 		r := x.TakeReply()
-		code, _ := r.GRPC.Code()
-		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited || r.Why != want {
+		code, _ := r.GRPCStatus.Code()
+		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited || r.Reason != want {
 			t.Errorf("%s: got %+v, want the reason %q", config, r, want)
 		}
 	}
@@ -163,7 +163,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	r := newRegistry()
 	f := mustCompile(t, r, "limits: [{name: trial, rate: 1/h, dryRun: true}, {rate: 3/h}, {rate: 9/h}]")
 	for range 4 {
-		send(f, "")
+		sendRequest(f, "")
 	}
 	want := map[Series]uint64{
 		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1, {"shop.limits", "limits[2]", false}: 0,
@@ -217,19 +217,19 @@ func TestPushDuringTraffic(t *testing.T) {
 			f := mustCompile(t, r, fmt.Sprintf("limits: [{rate: %d/s}, {rate: 100/s}]", 1000+i))
 			clients.Go(func() {
 				for range 100 {
-					if send(f, "") == "ok" {
+					if sendRequest(f, "") == "ok" {
 						allowed.Add(1)
 					}
 				}
 			})
 		}
-		if clients.Wait(); allowed.Load() != 100 || send(first, "") == "ok" {
+		if clients.Wait(); allowed.Load() != 100 || sendRequest(first, "") == "ok" {
 			t.Errorf("%d requests were allowed, want 100", allowed.Load())
 		}
 	})
 }
 
-func TestInventedKeys(t *testing.T) {
+func TestKeyFloodUsesBoundedMemory(t *testing.T) {
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -243,7 +243,7 @@ func TestInventedKeys(t *testing.T) {
 	for total, want := range map[string]int{"1000000/s": maxBuckets / 2, "100/h": 99} {
 		synctest.Test(t, func(t *testing.T) {
 			f := mustCompile(t, newRegistry(), `limits: [{rate: `+total+`}, {rate: 1/m, per: "header:x-user"}]`)
-			send(f, "user=ann")
+			sendRequest(f, "user=ann")
 			before, allowed, x := heap(), 0, newRequest("as=other/inventor")
 			for i := range keys {
 				x.Request.Fields.SetName("x-user", strconv.Itoa(i))
@@ -255,17 +255,17 @@ func TestInventedKeys(t *testing.T) {
 			if grown := heap() - before; allowed < want || allowed > want+1 || grown > 2<<20 {
 				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB", total, allowed, grown, want)
 			}
-			if send(f, "user=ann") == "ok" {
+			if sendRequest(f, "user=ann") == "ok" {
 				t.Error("another client's bucket was evicted")
 			}
 			if total == "100/h" {
 				return
 			}
-			if send(f, "user=bob") != "ok" || send(f, "user=carol") != "ok" {
+			if sendRequest(f, "user=bob") != "ok" || sendRequest(f, "user=carol") != "ok" {
 				t.Error("another client got no new buckets")
 			}
 			time.Sleep(time.Minute)
-			if send(f, "as=other/inventor user=x") != "ok" || send(f, "as=other/inventor user=y") != "ok" {
+			if sendRequest(f, "as=other/inventor user=x") != "ok" || sendRequest(f, "as=other/inventor user=y") != "ok" {
 				t.Error("full buckets were not released")
 			}
 		})
@@ -273,8 +273,8 @@ func TestInventedKeys(t *testing.T) {
 }
 
 // With more clients than slots, the remaining ones share the spare bucket.
-func TestFullTable(t *testing.T) {
-	var buckets table
+func TestFullTableUsesSpareBucket(t *testing.T) {
+	var buckets bucketTable
 	r, allowed := rate{interval: time.Hour, burst: 1}, 0
 	for client := uint64(1); client <= 2*maxBuckets; client++ {
 		if key, wait := buckets.check(bucketKey{client, client}, r, 0); wait == 0 {

@@ -50,12 +50,12 @@ type Condition struct {
 
 // policyPath matches the part of a validation error that precedes the name of a
 // field of [Match].
-var policyPath = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
+var policyPathPrefix = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
 
 // compile translates m into a policy that allows the matching requests. It returns
 // nil if m is empty. namespace is that of the WasmPlugin.
 func (m Match) compile(namespace string) (authz.Chain, error) {
-	rule := m.rule()
+	rule := m.policyRule()
 	if proto.Size(rule) == 0 {
 		return nil, nil
 	}
@@ -65,12 +65,12 @@ func (m Match) compile(namespace string) (authz.Chain, error) {
 		Rules:      []*securityv1beta1.Rule{rule},
 	}}}, istio.Target{Gateway: gateway})
 	if err != nil {
-		return nil, errors.New(policyPath.ReplaceAllString(err.Error(), ""))
+		return nil, errors.New(policyPathPrefix.ReplaceAllString(err.Error(), ""))
 	}
 	return rules.Chain()
 }
 
-func (m Match) rule() *securityv1beta1.Rule {
+func (m Match) policyRule() *securityv1beta1.Rule {
 	rule := &securityv1beta1.Rule{}
 	source := &securityv1beta1.Source{
 		Principals: m.Principals, NotPrincipals: m.NotPrincipals,

@@ -17,45 +17,45 @@ import (
 // If the action is not Continue, the request has failed: Request must return
 // the action, and Response must return. A body above the limit gets the reply
 // of BodyTooLarge.
-func WholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
+func ReadWholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
 	switch {
 	case err != nil:
-		return nil, ReadFailed(x, err)
+		return nil, HandleReadError(x, err)
 	case !complete || len(body) > limit:
-		return nil, x.Reply(BodyTooLarge(x.Response != nil, limit, reader))
+		return nil, x.Reply(BodyTooLargeReply(x.Response != nil, limit, reader))
 	}
 	return body, filter.Continue
 }
 
 // ReadFailed ends a request after ReadBody has returned err.
-func ReadFailed(x *filter.Exchange, err error) filter.Action {
+func HandleReadError(x *filter.Exchange, err error) filter.Action {
 	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil { // For a request, the exchange replies.
-		return x.Reply(NoMemory(err.Error()))
+		return x.Reply(NoMemoryReply(err.Error()))
 	}
 	return filter.Abandon
 }
 
 // BodyTooLarge returns Envoy's reply for a body that exceeds the buffer limit:
 // 413 for a request body, and 500 for a response body.
-func BodyTooLarge(response bool, limit int, reader string) filter.Reply {
+func BodyTooLargeReply(response bool, limit int, reader string) filter.Reply {
 	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
 		"(per_connection_buffer_limit_bytes or the buffer filter)"
 	if !response {
-		return TooLong(fmt.Sprintf(format, reader, "request", limit))
+		return PayloadTooLargeReply(fmt.Sprintf(format, reader, "request", limit))
 	}
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large",
-		Cause: failures.FilterFailed, Why: fmt.Sprintf(format, reader, "response", limit),
+		Cause: failures.FilterFailed, Reason: fmt.Sprintf(format, reader, "response", limit),
 	}
 }
 
 // NoMemory returns the reply for a request that does not fit into the memory
 // budget. why is for the log.
-func NoMemory(why string) filter.Reply {
+func NoMemoryReply(reason string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
-		Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Why: why,
+		Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Reason: reason,
 	}
 }

@@ -27,11 +27,11 @@ func TestWholeBodyFollowsConfiguredLimit(t *testing.T) {
 			x := filtertest.New("POST", "/")
 			x.Conn.BufferLimit = c.listener
 			x.SetBodyLimit(c.filter)
-			filtertest.LifeOf(x).Body = make([]byte, c.size)
+			filtertest.CallbacksOf(x).Body = make([]byte, c.size)
 			if c.response {
 				x.Response = &message.Head{Status: 200}
 			}
-			body, action := callout.WholeBody(x, "a test")
+			body, action := callout.ReadWholeBody(x, "a test")
 			status := x.TakeReply().Status
 			if ok := action == filter.Continue && len(body) == c.size; status != c.status || ok != (c.status == 0) {
 				t.Errorf("got %d bytes, action %v, status %d; want status %d", len(body), action, status, c.status)
@@ -42,8 +42,8 @@ func TestWholeBodyFollowsConfiguredLimit(t *testing.T) {
 
 func TestWholeResponseBodyWithoutMemory(t *testing.T) {
 	x := filtertest.New("GET", "/")
-	x.Response, filtertest.LifeOf(x).Unreadable = &message.Head{Status: 200}, filter.ErrNoMemory
-	if _, action := callout.WholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
+	x.Response, filtertest.CallbacksOf(x).ReadErr = &message.Head{Status: 200}, filter.ErrNoMemory
+	if _, action := callout.ReadWholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
 		t.Errorf("action %v, want a 503 reply", action)
 	}
 }

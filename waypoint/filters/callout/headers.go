@@ -13,7 +13,7 @@ import (
 
 // Framing tells whether a field (lower-case) says where a message ends, or belongs to the connection. A service may not set it: with one
 // that is wrong, two requests could be taken for one.
-func Framing(name string) bool {
+func IsFramingHeader(name string) bool {
 	switch name {
 	case "content-length", "transfer-encoding", "connection", "proxy-connection", "keep-alive", "upgrade", "te", "trailer":
 		return true
@@ -23,24 +23,26 @@ func Framing(name string) bool {
 
 // Valid tells whether name and value can be sent as one line: the name is a token of HTTP and no pseudo-header nor host, the value has no
 // line break.
-func Valid(name, value string) bool {
+func IsValidHeader(name, value string) bool {
 	return header.ValidToken(name) && name != "host" && !strings.ContainsAny(value, "\r\n\x00")
 }
 
 // Sendable tells whether a header (lower-case) that a service adds may be sent.
-func Sendable(name, value string) bool { return Valid(name, value) && !Framing(name) }
+func CanSendHeader(name, value string) bool {
+	return IsValidHeader(name, value) && !IsFramingHeader(name)
+}
 
 // AppendLine adds a header, in whatever letter case its author has written it, to a list of name, value, name, value, if it may be sent. HTTP/2 has no capitals
 // in names.
-func AppendLine(lines []string, name, value string) []string {
-	if name = strings.ToLower(name); Sendable(name, value) {
+func AppendHeader(lines []string, name, value string) []string {
+	if name = strings.ToLower(name); CanSendHeader(name, value) {
 		return append(lines, name, value)
 	}
 	return lines
 }
 
 // RetryAfter adds the header retry-after to such a list, unless it has one. 0 seconds: nobody knows when.
-func RetryAfter(lines []string, seconds int64) []string {
+func AppendRetryAfter(lines []string, seconds int64) []string {
 	for i := 0; i < len(lines); i += 2 {
 		if lines[i] == "retry-after" {
 			return lines
@@ -53,7 +55,7 @@ func RetryAfter(lines []string, seconds int64) []string {
 }
 
 // Text is the value of a header that a service adds.
-func Text(h *corev3.HeaderValue) string {
+func HeaderValue(h *corev3.HeaderValue) string {
 	if h.GetValue() == "" {
 		return string(h.GetRawValue())
 	}
@@ -61,7 +63,7 @@ func Text(h *corev3.HeaderValue) string {
 }
 
 // SetPseudo sets a pseudo-header, such as ":path". false: this head has none of that name, or it cannot have that value.
-func SetPseudo(h *message.Head, name, value string) bool {
+func SetPseudoHeader(h *message.Head, name, value string) bool {
 	request := h.Method != ""
 	switch {
 	case strings.ContainsAny(value, "\r\n\x00"):
@@ -74,7 +76,7 @@ func SetPseudo(h *message.Head, name, value string) bool {
 		h.Status = status
 	case name == ":path" && request && (strings.HasPrefix(value, "/") || value == "*") && !strings.ContainsAny(value, " #"):
 		h.Path = value
-	case name == ":method" && request && Valid(value, ""):
+	case name == ":method" && request && IsValidHeader(value, ""):
 		h.Method = value
 	case name == ":authority" && request:
 		h.Authority = value
@@ -87,7 +89,7 @@ func SetPseudo(h *message.Head, name, value string) bool {
 }
 
 // Clean makes s what protobuf takes as a string: bytes that are not UTF-8 become "!", as in Envoy.
-func Clean(s string) string {
+func SanitizeUTF8(s string) string {
 	if utf8.ValidString(s) {
 		return s
 	}

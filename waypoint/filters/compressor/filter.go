@@ -45,39 +45,39 @@ type Options struct {
 
 // HTTP returns the compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
-	return filter.WithRoutes(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRoute(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
-	coding *coding
-	first  bool // choose_first
+	filter.NoteList
+	codec       *codec
+	chooseFirst bool // choose_first
 
 	request, response direction
-	count             counters // of answers
+	counters          negotiationCounters // of answers
 
-	disableOnEtag, weakenEtag, removeAccept, tellStatus bool
-	codes                                               []uint32 // uncompressible_response_codes
+	disableOnEtag, weakenEtag, removeAcceptEncoding, statusHeaderEnabled bool
+	uncompressibleCodes                                                  []uint32 // uncompressible_response_codes
 }
 
 // direction is what requests and answers have in common.
 type direction struct {
-	enabled  bool
-	shortest uint64
-	types    []string // content types in lower case
-	matchers route.Names
+	enabled             bool
+	minLength           uint64
+	contentTypes        []string // content types in lower case
+	contentTypeMatchers route.NameMatcher
 
-	compressed, notCompressed, tooSmall, before, after *metrics.Counter
+	compressed, notCompressed, tooSmall, uncompressedBytes, compressedBytes *metrics.Counter
 }
 
 // Envoy's defaults.
-const defaultShortest = 30
+const defaultMinLength = 30
 
-var defaultTypes = []string{
+var defaultContentTypes = []string{
 	"text/html", "text/plain", "text/css", "application/javascript", "application/x-javascript", "text/javascript", "text/x-javascript",
 	"text/ecmascript", "text/js", "text/jscript", "text/x-js", "application/ecmascript", "application/x-json", "application/xml",
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
@@ -86,32 +86,32 @@ var defaultTypes = []string{
 func compile(base string, name filter.Named, c *compressorv3.Compressor, o Options) (filter.HTTP, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		Named: name, first: c.GetChooseFirst(),
-		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(), removeAccept: r.GetRemoveAcceptEncodingHeader(),
-		tellStatus: r.GetStatusHeaderEnabled(), codes: r.GetUncompressibleResponseCodes(),
+		Named: name, chooseFirst: c.GetChooseFirst(),
+		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(), removeAcceptEncoding: r.GetRemoveAcceptEncodingHeader(),
+		statusHeaderEnabled: r.GetStatusHeaderEnabled(), uncompressibleCodes: r.GetUncompressibleResponseCodes(),
 	}
 	common := r.GetCommonConfig()
 	if r == nil { // the fields that came before it
-		f.disableOnEtag, f.removeAccept = c.GetDisableOnEtagHeader(), c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated, and in use
+		f.disableOnEtag, f.removeAcceptEncoding = c.GetDisableOnEtagHeader(), c.GetRemoveAcceptEncodingHeader() //nolint:staticcheck // deprecated, and in use
 		common = &compressorv3.Compressor_CommonDirectionConfig{
 			Enabled: c.GetRuntimeEnabled(), MinContentLength: c.GetContentLength(), ContentType: c.GetContentType(), //nolint:staticcheck // as above
 		}
 	}
 	var err error
-	if f.coding, err = o.compile(c.GetCompressorLibrary()); err != nil {
+	if f.codec, err = o.compileCodec(c.GetCompressorLibrary()); err != nil {
 		return nil, fmt.Errorf("compressor_library.typed_config: %w", err)
 	}
-	if f.coding == nil {
-		return &filter.Inert{Named: name, Noted: []string{"compressor_library: this library is not included in this binary; responses are not compressed"}}, nil
+	if f.codec == nil {
+		return &filter.Noop{Named: name, NoteList: []string{"compressor_library: this library is not included in this binary; responses are not compressed"}}, nil
 	}
-	f.Noted = f.coding.notes
-	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.coding.stats + "."
-	f.count = newCounters(o.Stats, base)
-	answers := base
+	f.NoteList = f.codec.notes
+	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.codec.statName + "."
+	f.counters = newNegotiationCounters(o.Stats, base)
+	responsePrefix := base
 	if r != nil {
-		answers += "response."
+		responsePrefix += "response."
 	}
-	if f.response, err = newDirection(o.Stats, answers, common); err != nil {
+	if f.response, err = newDirection(o.Stats, responsePrefix, common); err != nil {
 		return nil, fmt.Errorf("response_direction_config.common_config.%w", err)
 	}
 	q := c.GetRequestDirectionConfig()
@@ -124,75 +124,75 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 
 func newDirection(stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig) (d direction, err error) {
 	d = direction{
-		enabled: xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true), shortest: uint64(c.GetMinContentLength().GetValue()), types: defaultTypes,
+		enabled: xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true), minLength: uint64(c.GetMinContentLength().GetValue()), contentTypes: defaultContentTypes,
 		compressed: stats.EnvoyCounter(base + "compressed"), notCompressed: stats.EnvoyCounter(base + "not_compressed"),
-		tooSmall: stats.EnvoyCounter(base + "content_length_too_small"),
-		before:   stats.EnvoyCounter(base + "total_uncompressed_bytes"), after: stats.EnvoyCounter(base + "total_compressed_bytes"),
+		tooSmall:          stats.EnvoyCounter(base + "content_length_too_small"),
+		uncompressedBytes: stats.EnvoyCounter(base + "total_uncompressed_bytes"), compressedBytes: stats.EnvoyCounter(base + "total_compressed_bytes"),
 	}
-	if d.shortest == 0 {
-		d.shortest = defaultShortest
+	if d.minLength == 0 {
+		d.minLength = defaultMinLength
 	}
 	if list := c.GetContentType(); len(list) > 0 { //nolint:staticcheck // deprecated, and in use
-		d.types = nil
+		d.contentTypes = nil
 		for _, t := range list {
-			d.types = append(d.types, strings.ToLower(t))
+			d.contentTypes = append(d.contentTypes, strings.ToLower(t))
 		}
 	}
 	if list := c.GetContentTypeMatcher(); len(list) > 0 {
-		d.types = nil
-		d.matchers, err = route.CompileNames(&matcherv3.ListStringMatcher{Patterns: list})
+		d.contentTypes = nil
+		d.contentTypeMatchers, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: list})
 	}
 	return d, err
 }
 
-func (d *direction) longEnough(h *header.Fields) bool {
+func (d *direction) isLongEnough(h *header.Fields) bool {
 	length, ok := h.First(header.ContentLength)
 	if !ok {
 		return true // it is not known, and may be long
 	}
-	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.shortest {
+	if n, err := strconv.ParseUint(length, 10, 64); err == nil && n >= d.minLength {
 		return true
 	}
 	d.tooSmall.Inc()
 	return false
 }
 
-func (d *direction) hasType(h *header.Fields) bool {
+func (d *direction) allowsContentType(h *header.Fields) bool {
 	t, ok := h.First(header.ContentType)
 	if !ok {
 		return true
 	}
 	t, _, _ = strings.Cut(t, ";")
 	t = strings.TrimSpace(t)
-	return slices.Contains(d.types, strings.ToLower(t)) || d.matchers.Match(t)
+	return slices.Contains(d.contentTypes, strings.ToLower(t)) || d.contentTypeMatchers.Match(t)
 }
 
 // perRoute is a CompressorPerRoute. A nil field is the filter's own.
 type perRoute struct {
-	filter.Noted
-	answers      *wrapperspb.BoolValue // whether they are compressed
-	removeAccept *wrapperspb.BoolValue
-	coding       *coding
+	filter.NoteList
+	responseEnabled      *wrapperspb.BoolValue // whether they are compressed
+	removeAcceptEncoding *wrapperspb.BoolValue
+	codec                *codec
 }
 
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 	r := &perRoute{}
 	if c.GetDisabled() {
-		r.answers = wrapperspb.Bool(false)
+		r.responseEnabled = wrapperspb.Bool(false)
 	}
-	if over := c.GetOverrides(); over != nil {
-		if d := over.GetResponseDirectionConfig(); d != nil {
-			r.answers = wrapperspb.Bool(true)
-			r.removeAccept = d.GetRemoveAcceptEncodingHeader()
+	if overrides := c.GetOverrides(); overrides != nil {
+		if d := overrides.GetResponseDirectionConfig(); d != nil {
+			r.responseEnabled = wrapperspb.Bool(true)
+			r.removeAcceptEncoding = d.GetRemoveAcceptEncodingHeader()
 		}
-		if l := over.GetCompressorLibrary(); l != nil {
+		if l := overrides.GetCompressorLibrary(); l != nil {
 			var err error
-			if r.coding, err = o.compile(l); err != nil {
+			if r.codec, err = o.compileCodec(l); err != nil {
 				return nil, fmt.Errorf("overrides.compressor_library.typed_config: %w", err)
 			}
-			if r.coding == nil {
-				r.answers = wrapperspb.Bool(false)
-				r.Noted = append(r.Noted, "overrides.compressor_library: this library is not included in this binary; responses are not compressed")
+			if r.codec == nil {
+				r.responseEnabled = wrapperspb.Bool(false)
+				r.NoteList = append(r.NoteList, "overrides.compressor_library: this library is not included in this binary; responses are not compressed")
 			}
 		}
 	}
@@ -202,90 +202,90 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 // Request compresses the request, and notes what the client takes.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
-	m := member{filter: f, coding: f.coding, answers: f.response.enabled}
-	remove := f.removeAccept
+	m := participant{filter: f, codec: f.codec, responseEnabled: f.response.enabled}
+	remove := f.removeAcceptEncoding
 	if r, ok := x.PerRoute(f.Name()).(*perRoute); ok {
-		m.answers = xdsvalue.Or(r.answers, m.answers)
-		m.coding = cmp.Or(r.coding, m.coding)
-		remove = xdsvalue.Or(r.removeAccept, remove)
+		m.responseEnabled = xdsvalue.Or(r.responseEnabled, m.responseEnabled)
+		m.codec = cmp.Or(r.codec, m.codec)
+		remove = xdsvalue.Or(r.removeAcceptEncoding, remove)
 	}
-	m.accept, m.accepts = h.Joined("accept-encoding")
-	if m.answers && remove {
+	m.acceptEncoding, m.hasAcceptEncoding = h.Joined("accept-encoding")
+	if m.responseEnabled && remove {
 		h.DelName("accept-encoding")
 	}
-	if d := &f.request; x.HasBody() && d.fits(x.Request) && m.compress(x, d) {
+	if d := &f.request; x.HasBody() && d.shouldCompressRequest(x.Request) && m.startCompression(x, d) {
 		h.Del(header.ContentLength)
-		h.Append("content-encoding", m.coding.encoding)
+		h.Append("content-encoding", m.codec.encoding)
 	} else {
 		d.notCompressed.Inc()
 	}
-	join(x, m)
+	joinNegotiation(x, m)
 	return filter.Continue
 }
 
 // fits tells whether a request is to be compressed.
-func (d *direction) fits(r *message.Head) bool {
+func (d *direction) shouldCompressRequest(r *message.Head) bool {
 	tunnel := r.Upgrade != "" || r.Method == http.MethodConnect
-	return d.enabled && !tunnel && d.longEnough(&r.Fields) && d.hasType(&r.Fields) && !has(&r.Fields, "content-encoding")
+	return d.enabled && !tunnel && d.isLongEnough(&r.Fields) && d.allowsContentType(&r.Fields) && !hasHeader(&r.Fields, "content-encoding")
 }
 
 // Response compresses the answer.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	c, m := memberOf(x, f)
+	c, m := findParticipant(x, f)
 	if m == nil {
 		return
 	}
 	h, d := &x.Response.Fields, &f.response
-	long, why := m.answers && d.longEnough(h), unnamed
-	if long {
-		why = f.unfit(x.Response)
-	} else if m.answers {
-		why = "ContentLengthTooSmall"
+	longEnough, reason := m.responseEnabled && d.isLongEnough(h), unreportedReason
+	if longEnough {
+		reason = f.skipReason(x.Response)
+	} else if m.responseEnabled {
+		reason = "ContentLengthTooSmall"
 	}
-	if why == "" {
-		vary(h)
+	if reason == "" {
+		addVaryHeader(h)
 	}
 	// Envoy counts what clients take before it looks at the rest, unless it has to say why an answer is not compressed.
-	chosen := x.HasBody() && long && (why == "" || !f.tellStatus) && c.chooses(x, m)
-	if chosen && why == "" && m.compress(x, d) {
-		why = "Compressed;OriginalLength=" + h.Value(header.ContentLength)
-		f.changeEtag(h)
+	chosen := x.HasBody() && longEnough && (reason == "" || !f.statusHeaderEnabled) && c.isSelected(x, m)
+	if chosen && reason == "" && m.startCompression(x, d) {
+		reason = "Compressed;OriginalLength=" + h.Value(header.ContentLength)
+		f.adjustEtag(h)
 		h.Del(header.ContentLength)
-		h.Append("content-encoding", m.coding.encoding)
+		h.Append("content-encoding", m.codec.encoding)
 	} else {
 		d.notCompressed.Inc()
 	}
-	if f.tellStatus && x.HasBody() && why != "" && why != unnamed {
-		h.Append("x-envoy-compression-status", m.coding.encoding+";"+why)
+	if f.statusHeaderEnabled && x.HasBody() && reason != "" && reason != unreportedReason {
+		h.Append("x-envoy-compression-status", m.codec.encoding+";"+reason)
 	}
 }
 
 // unnamed is a reason that x-envoy-compression-status has no word for.
-const unnamed = "-"
+const unreportedReason = "-"
 
 // unfit is why an answer that is long enough is not to be compressed whatever the client takes; "": it is.
-func (f *httpFilter) unfit(answer *message.Head) string {
-	h := &answer.Fields
+func (f *httpFilter) skipReason(response *message.Head) string {
+	h := &response.Fields
 	switch {
-	case answer.Upgrade != "":
-		return unnamed
-	case !f.response.hasType(h):
+	case response.Upgrade != "":
+		return unreportedReason
+	case !f.response.allowsContentType(h):
 		return "ContentTypeNotAllowed"
 	case hasToken(h, "cache-control", "no-transform"):
-		return unnamed
-	case f.disableOnEtag && !f.weakenEtag && has(h, "etag"):
-		f.count.etag.Inc()
+		return unreportedReason
+	case f.disableOnEtag && !f.weakenEtag && hasHeader(h, "etag"):
+		f.counters.skippedForETag.Inc()
 		return "EtagNotAllowed"
-	case has(h, "content-encoding"):
-		return unnamed
-	case slices.Contains(f.codes, uint32(answer.Status)): //nolint:gosec // three digits
+	case hasHeader(h, "content-encoding"):
+		return unreportedReason
+	case slices.Contains(f.uncompressibleCodes, uint32(response.Status)): //nolint:gosec // three digits
 		return "StatusCodeNotAllowed"
 	}
 	return ""
 }
 
 // changeEtag makes an etag that names exactly these bytes a weak one, or removes it.
-func (f *httpFilter) changeEtag(h *header.Fields) {
+func (f *httpFilter) adjustEtag(h *header.Fields) {
 	tag, ok := h.Get("etag")
 	switch {
 	case !ok, strings.HasPrefix(tag, "W/"), strings.HasPrefix(tag, "w/"):
@@ -297,30 +297,30 @@ func (f *httpFilter) changeEtag(h *header.Fields) {
 }
 
 // vary tells caches that the answer depends on what its client takes.
-func vary(h *header.Fields) {
+func addVaryHeader(h *header.Fields) {
 	const name = "Accept-Encoding"
 	list, ok := h.Joined("vary")
 	switch {
 	case !ok:
 		h.Append("vary", name)
-	case !hasWord(list, func(w string) bool { return w == name }):
+	case !listContains(list, func(w string) bool { return w == name }):
 		h.SetName("vary", list+", "+name)
 	}
 }
 
-func has(h *header.Fields, name string) bool {
+func hasHeader(h *header.Fields, name string) bool {
 	_, ok := h.Get(name)
 	return ok
 }
 
 func hasToken(h *header.Fields, name, token string) bool {
 	list, _ := h.Joined(name)
-	return hasWord(list, func(w string) bool { return strings.EqualFold(w, token) })
+	return listContains(list, func(w string) bool { return strings.EqualFold(w, token) })
 }
 
-func hasWord(list string, is func(string) bool) bool {
+func listContains(list string, matches func(string) bool) bool {
 	for w := range strings.SplitSeq(list, ",") {
-		if is(strings.TrimSpace(w)) {
+		if matches(strings.TrimSpace(w)) {
 			return true
 		}
 	}
@@ -328,4 +328,4 @@ func hasWord(list string, is func(string) bool) bool {
 }
 
 // Finish forgets the request.
-func (f *httpFilter) Finish(x *filter.Exchange) { leave(x) }
+func (f *httpFilter) Finish(x *filter.Exchange) { releaseNegotiation(x) }

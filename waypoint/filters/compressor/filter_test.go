@@ -20,16 +20,16 @@ import (
 	compressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/compressor/v3"
 )
 
-const libraryOf = `"compressor_library":{"name":"l","typed_config":{"@type":"type.googleapis.com/envoy.extensions.compression.%[1]s.compressor.v3.%[2]s"}}`
+const libraryTemplate = `"compressor_library":{"name":"l","typed_config":{"@type":"type.googleapis.com/envoy.extensions.compression.%[1]s.compressor.v3.%[2]s"}}`
 
-func build(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTP {
+func buildFilter(t testing.TB, stats *metrics.Stats, library, config string) filter.HTTP {
 	t.Helper()
 	title := strings.ToUpper(library[:1]) + library[1:]
-	return Build(t, HTTP(Options{Stats: stats}), library, Parse(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryOf, library, title)+config+"}"))
+	return MustCompile(t, HTTP(Options{Stats: stats}), library, ParseJSON(t, &compressorv3.Compressor{}, "{"+fmt.Sprintf(libraryTemplate, library, title)+config+"}"))
 }
 
 // answer sends a request through a chain, and an answer back: a text of some length with the given headers. It returns the answer's head.
-func answer(t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string) (*filter.Exchange, *header.Fields) {
+func roundTrip(t testing.TB, chain []filter.HTTP, accept string, length int, headers ...string) (*filter.Exchange, *header.Fields) {
 	t.Helper()
 	x := New("GET", "/")
 	if accept != "none" {
@@ -47,7 +47,7 @@ func answer(t testing.TB, chain []filter.HTTP, accept string, length int, header
 	for i := 0; i < len(headers); i += 2 {
 		h.SetName(headers[i], headers[i+1])
 	}
-	LifeOf(x).Body = []byte("some")
+	CallbacksOf(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
 		if r, ok := chain[i].(filter.Responder); ok {
 			r.Response(x)
@@ -56,45 +56,45 @@ func answer(t testing.TB, chain []filter.HTTP, accept string, length int, header
 	return x, h
 }
 
-func end(chain []filter.HTTP, x *filter.Exchange) {
+func finishChain(chain []filter.HTTP, x *filter.Exchange) {
 	for _, f := range chain {
 		f.(filter.Finisher).Finish(x)
 	}
 }
 
 // What was chosen for one request is not chosen for the next.
-func TestChoiceIsClean(t *testing.T) {
-	chain := []filter.HTTP{build(t, metrics.NewStats(), "gzip", ""), build(t, metrics.NewStats(), "zstd", "")}
-	x, _ := answer(t, chain, "zstd, gzip", -1)
-	c := x.Local(together{}).(*choice)
-	if _, err := Pass(x, nil, "a text"); err != nil {
+func TestPooledNegotiationIsReset(t *testing.T) {
+	chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), "gzip", ""), buildFilter(t, metrics.NewStats(), "zstd", "")}
+	x, _ := roundTrip(t, chain, "zstd, gzip", -1)
+	c := x.Local(negotiationKey{}).(*negotiation)
+	if _, err := RunBodyFilters(x, nil, "a text"); err != nil {
 		t.Fatal(err)
 	}
-	end(chain, x)
-	if left := Left(c); len(left) > 0 || x.Local(together{}) != nil {
-		t.Errorf("the next request finds %v", left)
+	finishChain(chain, x)
+	if dirty := DirtyFields(c); len(dirty) > 0 || x.Local(negotiationKey{}) != nil {
+		t.Errorf("the next request finds %v", dirty)
 	}
 }
 
 // Each piece can be read when it comes, and the whole is the text.
-func TestPieces(t *testing.T) {
-	pieces := []string{"an event\n", strings.Repeat("a long piece ", 5000), "the last"}
+func TestEachChunkIsFlushed(t *testing.T) {
+	chunks := []string{"an event\n", strings.Repeat("a long piece ", 5000), "the last"}
 	for library, reader := range map[string]func(io.Reader) (io.Reader, error){
 		"gzip": func(r io.Reader) (io.Reader, error) { return gzip.NewReader(r) },
 		"zstd": func(r io.Reader) (io.Reader, error) { return zstd.NewReader(r, zstd.WithDecoderConcurrency(1)) },
 	} {
-		chain := []filter.HTTP{build(t, metrics.NewStats(), library, "")}
+		chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), library, "")}
 		for range 2 { // the second text is made by the same encoder
-			x, h := answer(t, chain, library, -1)
+			x, h := roundTrip(t, chain, library, -1)
 			if got, _ := h.Get("content-encoding"); got != library {
 				t.Fatalf("%s: content-encoding %q", library, got)
 			}
-			body := LifeOf(x).Bodies[0]
+			body := CallbacksOf(x).BodyFilters[0]
 			in, out := io.Pipe()
 			read := make(chan string)
 			go func() {
 				r, err := reader(in)
-				for _, p := range pieces {
+				for _, p := range chunks {
 					b := make([]byte, len(p))
 					if err == nil {
 						_, err = io.ReadFull(r, b)
@@ -104,9 +104,9 @@ func TestPieces(t *testing.T) {
 				_, err = io.Copy(io.Discard, r)
 				read <- fmt.Sprint(err)
 			}()
-			for i, p := range pieces {
+			for i, p := range chunks {
 				var trailers *header.Fields
-				if i == len(pieces)-1 {
+				if i == len(chunks)-1 {
 					trailers = &header.Fields{}
 				}
 				b, err := body.Data([]byte(p), trailers)
@@ -127,7 +127,7 @@ func TestPieces(t *testing.T) {
 			if err := <-read; err != "<nil>" {
 				t.Errorf("%s: the end: %s", library, err)
 			}
-			end(chain, x)
+			finishChain(chain, x)
 		}
 	}
 }
@@ -135,37 +135,37 @@ func TestPieces(t *testing.T) {
 // What Envoy chooses of zstd, and gzip behind it in the chain.
 func TestAcceptEncoding(t *testing.T) {
 	stats := metrics.NewStats()
-	chain := []filter.HTTP{build(t, stats, "zstd", ""), build(t, stats, "gzip", "")}
+	chain := []filter.HTTP{buildFilter(t, stats, "zstd", ""), buildFilter(t, stats, "gzip", "")}
 	for accept, want := range map[string]string{
 		"gzip": "gzip", "zstd": "zstd", "gzip,zstd": "gzip", "zstd;q=0.5, gzip": "gzip", "*": "zstd", "gzip;q=0.9,*": "zstd", "*;q=0,gzip": "gzip",
 		"zstd;q=0,*": "gzip", "none": "", "": "", "identity": "", "gzip;q=0.1,identity": "", "GZIP": "", "gzip;q=x": "", "gzip;q=0": "", "br": "", "br,gzip": "gzip",
 	} {
-		x, h := answer(t, chain, accept, 1000)
+		x, h := roundTrip(t, chain, accept, 1000)
 		got, _ := h.Get("content-encoding")
 		vary, _ := h.Get("vary")
 		if _, length := h.Get("content-length"); got != want || vary != "Accept-Encoding" || length != (want == "") {
 			t.Errorf("%q: %q, want %q; vary %q, content-length is there: %v", accept, got, want, vary, length)
 		}
-		end(chain, x)
+		finishChain(chain, x)
 	}
-	both := []filter.HTTP{build(t, stats, "gzip", `,"choose_first":true`), build(t, stats, "zstd", `,"choose_first":true`)}
-	if _, h := answer(t, both, "zstd,gzip", 1000); first(h, "content-encoding") != "gzip" {
-		t.Errorf("of two that are preferred, %q is taken and not the client's last", first(h, "content-encoding"))
+	both := []filter.HTTP{buildFilter(t, stats, "gzip", `,"choose_first":true`), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
+	if _, h := roundTrip(t, both, "zstd,gzip", 1000); headerValue(h, "content-encoding") != "gzip" {
+		t.Errorf("of two that are preferred, %q is taken and not the client's last", headerValue(h, "content-encoding"))
 	}
-	prefers := []filter.HTTP{build(t, stats, "gzip", ""), build(t, stats, "zstd", `,"choose_first":true`)}
-	if _, h := answer(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || first(h, "content-encoding") != "zstd" {
+	prefers := []filter.HTTP{buildFilter(t, stats, "gzip", ""), buildFilter(t, stats, "zstd", `,"choose_first":true`)}
+	if _, h := roundTrip(t, prefers, "gzip,zstd", 1000); h.Len() == 0 || headerValue(h, "content-encoding") != "zstd" {
 		t.Errorf("%v", h.All())
 	}
 }
 
-func first(h *header.Fields, name string) string {
+func headerValue(h *header.Fields, name string) string {
 	v, _ := h.Get(name)
 	return v
 }
 
 // Why answers stay as they are, as Envoy says it.
 func TestStatusHeader(t *testing.T) {
-	chain := []filter.HTTP{build(t, metrics.NewStats(), "gzip", `,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`)}
+	chain := []filter.HTTP{buildFilter(t, metrics.NewStats(), "gzip", `,"response_direction_config":{"status_header_enabled":true,"disable_on_etag_header":true}`)}
 	for _, c := range []struct {
 		length  int
 		headers []string
@@ -179,39 +179,39 @@ func TestStatusHeader(t *testing.T) {
 		{1000, []string{"content-encoding", "x"}, ""},
 		{1000, []string{"cache-control", "public, No-Transform"}, ""},
 	} {
-		x, h := answer(t, chain, "gzip", c.length, c.headers...)
-		if got := first(h, "x-envoy-compression-status"); got != c.want {
+		x, h := roundTrip(t, chain, "gzip", c.length, c.headers...)
+		if got := headerValue(h, "x-envoy-compression-status"); got != c.want {
 			t.Errorf("%v: %q, want %q", c, got, c.want)
 		}
-		end(chain, x)
+		finishChain(chain, x)
 	}
 }
 
 // Without memory, without its library and at routes that say so nothing is compressed.
-func TestPassesAsItIs(t *testing.T) {
+func TestBodyStaysUncompressed(t *testing.T) {
 	c := HTTP(Options{Stats: metrics.NewStats()})
-	f := build(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
+	f := buildFilter(t, metrics.NewStats(), "gzip", `,"request_direction_config":{}`)
 	x := New("POST", "/", "content-type: text/plain")
-	LifeOf(x).Body, LifeOf(x).Full = []byte("some"), true
-	if f.Request(x); len(LifeOf(x).Bodies) > 0 || first(&x.Request.Fields, "content-encoding") != "" {
+	CallbacksOf(x).Body, CallbacksOf(x).BudgetExhausted = []byte("some"), true
+	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || headerValue(&x.Request.Fields, "content-encoding") != "" {
 		t.Error("without memory")
 	}
-	end([]filter.HTTP{f}, x)
+	finishChain([]filter.HTTP{f}, x)
 
-	off, err := c.NewRoute(Parse(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
+	off, err := c.NewRoute(ParseJSON(t, &compressorv3.CompressorPerRoute{}, `{"disabled":true}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x = New("GET", "/", "accept-encoding: gzip")
-	Route(x, off)
+	SetPerRoute(x, off)
 	f.Request(x)
-	x.Response, LifeOf(x).Body = &message.Head{Status: 200}, []byte("some")
+	x.Response, CallbacksOf(x).Body = &message.Head{Status: 200}, []byte("some")
 	if f.(filter.Responder).Response(x); x.Response.Fields.Len() > 0 {
 		t.Errorf("where the route turns it off: %v", x.Response.Fields.All())
 	}
 
-	f = build(t, metrics.NewStats(), "brotli", "")
-	if x, h := answer(t, []filter.HTTP{f}, "br", 1000); len(Notes(f)) != 1 || h.Len() != 2 || len(LifeOf(x).Bodies) > 0 {
+	f = buildFilter(t, metrics.NewStats(), "brotli", "")
+	if x, h := roundTrip(t, []filter.HTTP{f}, "br", 1000); len(Notes(f)) != 1 || h.Len() != 2 || len(CallbacksOf(x).BodyFilters) > 0 {
 		t.Errorf("without the library: notes %q, %v", Notes(f), h.All())
 	}
 }

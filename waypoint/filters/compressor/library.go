@@ -18,7 +18,7 @@ import (
 // Library is a way to compress. It is read once for each configuration.
 type Library struct {
 	// Encoding is its content-encoding, and Stats its name in those of counters.
-	Encoding, Stats string
+	Encoding, StatName string
 	// Compile reads a configuration. What it leaves out is in the notes.
 	Compile func(config proto.Message) (Settings, error)
 	// Open is used by the decompressor filter. It may be nil.
@@ -50,17 +50,17 @@ type Writer interface {
 }
 
 // coding is a library with its configuration.
-type coding struct {
-	encoding, stats string
-	memory          int
-	notes           []string
-	writers         sync.Pool // of *encoder
+type codec struct {
+	encoding, statName string
+	memory             int
+	notes              []string
+	encoderPool        sync.Pool // of *encoder
 }
 
 // compile reads compressor_library. nil without an error: there is no such library.
-func (o *Options) compile(c *corev3.TypedExtensionConfig) (*coding, error) {
+func (o *Options) compileCodec(c *corev3.TypedExtensionConfig) (*codec, error) {
 	name := string(c.GetTypedConfig().MessageName())
-	l, ok := libraries[name]
+	l, ok := builtinLibraries[name]
 	if !ok {
 		l, ok = o.Libraries[name]
 	}
@@ -80,8 +80,8 @@ func (o *Options) compile(c *corev3.TypedExtensionConfig) (*coding, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	k := &coding{encoding: l.Encoding, stats: l.Stats, memory: s.Memory, notes: s.Notes}
-	k.writers.New = func() any {
+	k := &codec{encoding: l.Encoding, statName: l.StatName, memory: s.Memory, notes: s.Notes}
+	k.encoderPool.New = func() any {
 		e := &encoder{}
 		e.w = s.New(&e.out)
 		return e
@@ -96,29 +96,29 @@ type encoder struct {
 }
 
 // longestPiece is how much a body may keep of what it has written last.
-const longestPiece = 32 << 10
+const maxChunkSize = 32 << 10
 
 // compress makes a message's body pass through an encoder, which the member gives back. false: there is no memory for one.
-func (m *member) compress(x *filter.Exchange, d *direction) bool {
-	if !x.Hold(longestPiece + m.coding.memory) {
+func (m *participant) startCompression(x *filter.Exchange, d *direction) bool {
+	if !x.Hold(maxChunkSize + m.codec.memory) {
 		return false
 	}
-	e := m.coding.writers.Get().(*encoder)
+	e := m.codec.encoderPool.Get().(*encoder)
 	e.w.Reset(&e.out)
 	m.encoders = append(m.encoders, e)
 	d.compressed.Inc()
-	x.PassBody(&body{d, e})
+	x.AddBodyFilter(&compressedBody{d, e})
 	return true
 }
 
 // body is one that is compressed.
-type body struct {
+type compressedBody struct {
 	*direction
 	*encoder
 }
 
 // Data compresses a piece, whole.
-func (b *body) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (b *compressedBody) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	b.out.Reset()
 	_, err := b.w.Write(p)
 	switch {
@@ -128,7 +128,7 @@ func (b *body) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	case len(p) > 0:
 		err = b.w.Flush()
 	}
-	b.before.Add(uint64(len(p)))
-	b.after.Add(uint64(b.out.Len()))
+	b.uncompressedBytes.Add(uint64(len(p)))
+	b.compressedBytes.Add(uint64(b.out.Len()))
 	return b.out.Bytes(), err
 }

@@ -27,50 +27,50 @@ import (
 
 // Network returns the compiler.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
-	return filter.Of(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
+	return filter.NewCompiler(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
-			Named: name, most: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), off: !callout.Enabled(c.GetRuntimeEnabled()),
-			limited: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"), open: map[uint64]bool{},
+			Named: name, maxConnections: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
+			limited: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"), openConns: map[uint64]bool{},
 		}, nil
 	})
 }
 
 type networkFilter struct {
 	filter.Named
-	most    uint64
-	delay   time.Duration
-	off     bool
-	limited *metrics.Counter
+	maxConnections uint64
+	delay          time.Duration
+	disabled       bool
+	limited        *metrics.Counter
 
-	mu   sync.Mutex
-	open map[uint64]bool // connections, by their numbers
+	mu        sync.Mutex
+	openConns map[uint64]bool // connections, by their numbers
 }
 
 // SessionsOnly implements [filter.SessionFilter].
-func (f *networkFilter) SessionsOnly() {}
+func (f *networkFilter) TCPOnly() {}
 
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.off || !c.First(f) {
+	if f.disabled || !c.CountOnce(f) {
 		return nil
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	full := uint64(len(f.open)) >= f.most
-	f.open[c.ID] = true // one that is held before it is closed counts too, as in Envoy
+	full := uint64(len(f.openConns)) >= f.maxConnections
+	f.openConns[c.ID] = true // one that is held before it is closed counts too, as in Envoy
 	if !full {
 		return nil
 	}
 	f.limited.Inc()
 	return &filter.Denial{Details: "over_connection_limit", Delay: f.delay, Cause: failures.RateLimited,
-		Why: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.most, f.Name())}
+		Reason: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.maxConnections, f.Name())}
 }
 
 // Report hears of the session's end.
-func (f *networkFilter) Report(r *telemetry.Record, phase filter.Phase) {
-	if phase == filter.Closed {
+func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
+	if phase == filter.SessionClosed {
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		delete(f.open, r.ConnectionID)
+		delete(f.openConns, r.ConnectionID)
 	}
 }
 

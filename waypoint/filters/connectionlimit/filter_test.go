@@ -11,10 +11,10 @@ import (
 	limitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/connection_limit/v3"
 )
 
-func TestLimit(t *testing.T) {
-	f := Build(t, Network(metrics.NewStats()), "a", Parse(t, &limitv3.ConnectionLimit{}, `{"stat_prefix":"a","max_connections":2,"delay":"1s"}`)).(*networkFilter)
+func TestConnectionsAboveLimitAreRejected(t *testing.T) {
+	f := MustCompile(t, Network(metrics.NewStats()), "a", ParseJSON(t, &limitv3.ConnectionLimit{}, `{"stat_prefix":"a","max_connections":2,"delay":"1s"}`)).(*networkFilter)
 	connect := func(id uint64) *filter.Denial { return f.Connect(&filter.Conn{ID: id}) }
-	end := func(id uint64) { f.Report(&telemetry.Record{ConnectionID: id}, filter.Closed) }
+	end := func(id uint64) { f.Report(&telemetry.Record{ConnectionID: id}, filter.SessionClosed) }
 	if connect(1) != nil || connect(2) != nil {
 		t.Fatal("two may be open")
 	}
@@ -31,13 +31,13 @@ func TestLimit(t *testing.T) {
 	if connect(5) != nil {
 		t.Error("there is room again")
 	}
-	if f.Connect(&filter.Conn{ID: 6, Begun: true}) != nil || len(f.open) != 2 {
+	if f.Connect(&filter.Conn{ID: 6, Admitted: true}) != nil || len(f.openConns) != 2 {
 		t.Error("a session that was open before the filter came is left alone, and not counted")
 	}
-	again := &filter.Conn{ID: 7}
+	rechecked := &filter.Conn{ID: 7}
 	end(2)
 	for range 2 {
-		if f.Connect(again) != nil || len(f.open) != 2 {
+		if f.Connect(rechecked) != nil || len(f.openConns) != 2 {
 			t.Error("a session that is looked at again counts once")
 		}
 	}

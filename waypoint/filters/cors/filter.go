@@ -33,61 +33,61 @@ import (
 )
 
 // HTTP returns the compiler. Counters go to stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
+func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
 
-func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
-		return &httpFilter{Named: name, draw: draw,
-			valid: stats.Counter("http.cors.origin_valid"), invalid: stats.Counter("http.cors.origin_invalid")}, nil
+func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
+	out := filter.NewCompiler(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
+		return &httpFilter{Named: name, randN: randN,
+			originValid: stats.Counter("http.cors.origin_valid"), originInvalid: stats.Counter("http.cors.origin_invalid")}, nil
 	})
-	return filter.WithRoutes(out, compile)
+	return filter.WithPerRoute(out, compile)
 }
 
 // policy is a compiled CorsPolicy.
 type policy struct {
-	filter.Noted
-	origins          route.Names
-	methods, headers string // "*" echoes what is asked for
-	expose, maxAge   string
-	credentials      bool
-	privateNetwork   bool
+	filter.NoteList
+	origins                    route.NameMatcher
+	allowMethods, allowHeaders string // "*" echoes what is asked for
+	exposeHeaders, maxAge      string
+	allowCredentials           bool
+	allowPrivateNetwork        bool
 	// forward sends preflights of origins that are not allowed on to the backend.
-	forward         bool
-	enabled, shadow callout.Share
+	forwardUnmatched bool
+	enabled, shadow  callout.Fraction
 }
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	p := &policy{
-		methods: c.GetAllowMethods(), headers: c.GetAllowHeaders(), expose: c.GetExposeHeaders(), maxAge: c.GetMaxAge(),
-		credentials: c.GetAllowCredentials().GetValue(), privateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
-		forward: xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
+		allowMethods: c.GetAllowMethods(), allowHeaders: c.GetAllowHeaders(), exposeHeaders: c.GetExposeHeaders(), maxAge: c.GetMaxAge(),
+		allowCredentials: c.GetAllowCredentials().GetValue(), allowPrivateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
+		forwardUnmatched: xdsvalue.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
 	}
-	p.enabled, p.shadow = p.share("filter_enabled", c.GetFilterEnabled(), callout.All), p.share("shadow_enabled", c.GetShadowEnabled(), callout.Share{})
+	p.enabled, p.shadow = p.compileFraction("filter_enabled", c.GetFilterEnabled(), callout.AllRequests), p.compileFraction("shadow_enabled", c.GetShadowEnabled(), callout.Fraction{})
 	var err error
-	if p.origins, err = route.CompileNames(&matcherv3.ListStringMatcher{Patterns: c.GetAllowOriginStringMatch()}); err != nil {
+	if p.origins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: c.GetAllowOriginStringMatch()}); err != nil {
 		return nil, fmt.Errorf("allow_origin_string_match: %w", err)
 	}
 	return p, nil
 }
 
-func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent, otherwise callout.Share) callout.Share {
+func (p *policy) compileFraction(field string, f *corev3.RuntimeFractionalPercent, fallback callout.Fraction) callout.Fraction {
 	if f.GetRuntimeKey() != "" {
-		p.Noted = append(p.Noted, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
+		p.NoteList = append(p.NoteList, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
-	return callout.NewShare(f, otherwise)
+	return callout.RuntimeFraction(f, fallback)
 }
 
 // allows tells whether an origin may see the answers. A matcher that matches "*" matches everybody.
-func (p *policy) allows(o string) bool { return p.origins.Match("*") || p.origins.Match(o) }
+func (p *policy) allowsOrigin(o string) bool { return p.origins.Match("*") || p.origins.Match(o) }
 
 type httpFilter struct {
 	filter.Named
-	draw           func(n uint64) uint64
-	valid, invalid *metrics.Counter
+	randN                      func(n uint64) uint64
+	originValid, originInvalid *metrics.Counter
 }
 
 // allowed is kept for the response of a request from an origin that is allowed.
-type allowed struct {
+type allowedOrigin struct {
 	policy *policy
 	origin string
 }
@@ -98,49 +98,49 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !ok {
 		return filter.Continue
 	}
-	enabled := p.enabled.HitsBy(f.draw)
-	if !enabled && !p.shadow.HitsBy(f.draw) {
+	enabled := p.enabled.SampleWith(f.randN)
+	if !enabled && !p.shadow.SampleWith(f.randN) {
 		return filter.Continue
 	}
 	o, _ := x.Request.Get("origin")
 	if o == "" {
 		return filter.Continue
 	}
-	ok = p.allows(o)
+	ok = p.allowsOrigin(o)
 	if ok {
-		f.valid.Inc()
+		f.originValid.Inc()
 	} else {
-		f.invalid.Inc()
+		f.originInvalid.Inc()
 	}
 	if !enabled {
 		return filter.Continue
 	}
 	if ok {
-		x.SetLocal(f, &allowed{p, o})
+		x.SetLocal(f, &allowedOrigin{p, o})
 	}
-	asked, _ := x.Request.Get("access-control-request-method")
-	if x.Request.Method != http.MethodOptions || asked == "" || !ok && p.forward {
+	requestedMethod, _ := x.Request.Get("access-control-request-method")
+	if x.Request.Method != http.MethodOptions || requestedMethod == "" || !ok && p.forwardUnmatched {
 		return filter.Continue
 	}
-	return x.Reply(filter.Reply{Status: http.StatusOK, Details: "cors_response", Headers: p.preflight(x, o, ok, asked)})
+	return x.Reply(filter.Reply{Status: http.StatusOK, Details: "cors_response", Headers: p.preflightHeaders(x, o, ok, requestedMethod)})
 }
 
 // preflight are the headers of the answer. An origin that is not allowed gets them too, without its name: the browser then
 // refuses.
-func (p *policy) preflight(x *filter.Exchange, origin string, ok bool, method string) (h []string) {
+func (p *policy) preflightHeaders(x *filter.Exchange, origin string, ok bool, method string) (h []string) {
 	if ok {
 		h = append(h, "access-control-allow-origin", origin)
 	}
-	if p.credentials {
+	if p.allowCredentials {
 		h = append(h, "access-control-allow-credentials", "true")
 	}
-	if m := p.methods; m != "" {
+	if m := p.allowMethods; m != "" {
 		if m == "*" {
 			m = method
 		}
 		h = append(h, "access-control-allow-methods", m)
 	}
-	if n := p.headers; n != "" {
+	if n := p.allowHeaders; n != "" {
 		if n == "*" {
 			n, _ = x.Request.Get("access-control-request-headers")
 		}
@@ -149,7 +149,7 @@ func (p *policy) preflight(x *filter.Exchange, origin string, ok bool, method st
 	if p.maxAge != "" {
 		h = append(h, "access-control-max-age", p.maxAge)
 	}
-	if v, _ := x.Request.Get("access-control-request-private-network"); p.privateNetwork && v == "true" {
+	if v, _ := x.Request.Get("access-control-request-private-network"); p.allowPrivateNetwork && v == "true" {
 		h = append(h, "access-control-allow-private-network", "true")
 	}
 	return h
@@ -157,16 +157,16 @@ func (p *policy) preflight(x *filter.Exchange, origin string, ok bool, method st
 
 // Response marks the answer, the preflight's included, as Envoy does.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.Local(f).(*allowed)
+	a, ok := x.Local(f).(*allowedOrigin)
 	if !ok {
 		return
 	}
 	h := &x.Response.Fields
 	h.SetName("access-control-allow-origin", a.origin)
-	if a.policy.credentials {
+	if a.policy.allowCredentials {
 		h.SetName("access-control-allow-credentials", "true")
 	}
-	if a.policy.expose != "" {
-		h.SetName("access-control-expose-headers", a.policy.expose)
+	if a.policy.exposeHeaders != "" {
+		h.SetName("access-control-expose-headers", a.policy.exposeHeaders)
 	}
 }

@@ -15,17 +15,17 @@ import (
 
 // exchange runs a request, and the response if there is one; the result is the headers of the preflight's answer, or of the
 // backend's, as "name: value" lines.
-func exchange(t *testing.T, stats *metrics.Stats, policy, method string, headers ...string) (preflight bool, answer []string) {
+func roundTrip(t *testing.T, stats *metrics.Stats, policy, method string, headers ...string) (preflight bool, responseHeaders []string) {
 	t.Helper()
-	c := compiler(stats, func(n uint64) uint64 { return n / 2 })
-	f := Build(t, c, "envoy.filters.http.cors", &corsv3.Cors{}).(*httpFilter)
+	c := newCompiler(stats, func(n uint64) uint64 { return n / 2 })
+	f := MustCompile(t, c, "envoy.filters.http.cors", &corsv3.Cors{}).(*httpFilter)
 	x := New(method, "/", headers...)
 	if policy != "" {
-		p, err := c.NewRoute(Parse(t, &corsv3.CorsPolicy{}, policy))
+		p, err := c.NewRoute(ParseJSON(t, &corsv3.CorsPolicy{}, policy))
 		if err != nil {
 			t.Fatal(err)
 		}
-		Route(x, p)
+		SetPerRoute(x, p)
 	}
 	x.Response = &message.Head{Status: 200}
 	preflight = f.Request(x) == filter.Stop
@@ -40,53 +40,53 @@ func exchange(t *testing.T, stats *metrics.Stats, policy, method string, headers
 	}
 	f.Response(x)
 	for _, h := range x.Response.Fields.All() {
-		answer = append(answer, h.Name+": "+h.Value)
+		responseHeaders = append(responseHeaders, h.Name+": "+h.Value)
 	}
-	return preflight, answer
+	return preflight, responseHeaders
 }
 
 // istiod sends filter_enabled 100 % and, by default, forward_not_matching_preflights.
-const istiod = `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET,POST","allow_headers":"x-a,x-b",
+const istiodPolicy = `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET,POST","allow_headers":"x-a,x-b",
 	"expose_headers":"x-c","max_age":"86400","allow_credentials":true,"filter_enabled":{"default_value":{"numerator":100}}}`
 
 func TestCORS(t *testing.T) {
-	ask := []string{"origin: https://a.example", "access-control-request-method: PUT", "access-control-request-headers: x-q"}
+	preflightRequest := []string{"origin: https://a.example", "access-control-request-method: PUT", "access-control-request-headers: x-q"}
 	for name, c := range map[string]struct {
 		policy, method string
 		headers        []string
 		preflight      bool
 		want           []string
 	}{
-		"no policy": {method: "OPTIONS", headers: ask},
-		"preflight": {policy: istiod, method: "OPTIONS", headers: ask, preflight: true, want: []string{
+		"no policy": {method: "OPTIONS", headers: preflightRequest},
+		"preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest, preflight: true, want: []string{
 			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true",
 			"access-control-allow-methods: GET,POST", "access-control-allow-headers: x-a,x-b", "access-control-max-age: 86400",
 			"access-control-expose-headers: x-c"}},
-		"a simple request": {policy: istiod, method: "GET", headers: ask[:1], want: []string{
+		"a simple request": {policy: istiodPolicy, method: "GET", headers: preflightRequest[:1], want: []string{
 			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true", "access-control-expose-headers: x-c"}},
-		"OPTIONS that is no preflight": {policy: istiod, method: "OPTIONS", headers: ask[:1], want: []string{
+		"OPTIONS that is no preflight": {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[:1], want: []string{
 			"access-control-allow-origin: https://a.example", "access-control-allow-credentials: true", "access-control-expose-headers: x-c"}},
-		"no origin":                  {policy: istiod, method: "OPTIONS", headers: ask[1:]},
-		"another origin":             {policy: istiod, method: "GET", headers: []string{"origin: https://b.example"}},
-		"another origin's preflight": {policy: istiod, method: "OPTIONS", headers: []string{"origin: https://b.example", ask[1]}},
+		"no origin":                  {policy: istiodPolicy, method: "OPTIONS", headers: preflightRequest[1:]},
+		"another origin":             {policy: istiodPolicy, method: "GET", headers: []string{"origin: https://b.example"}},
+		"another origin's preflight": {policy: istiodPolicy, method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}},
 		"another origin's preflight, not forwarded": {
 			policy: `{"allow_origin_string_match":[{"exact":"https://a.example"}],"allow_methods":"GET","forward_not_matching_preflights":false}`,
-			method: "OPTIONS", headers: []string{"origin: https://b.example", ask[1]}, preflight: true, want: []string{"access-control-allow-methods: GET"}},
+			method: "OPTIONS", headers: []string{"origin: https://b.example", preflightRequest[1]}, preflight: true, want: []string{"access-control-allow-methods: GET"}},
 		"everybody, everything": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_methods":"*","allow_headers":"*"}`,
-			method: "OPTIONS", headers: ask, preflight: true, want: []string{"access-control-allow-origin: https://a.example",
+			method: "OPTIONS", headers: preflightRequest, preflight: true, want: []string{"access-control-allow-origin: https://a.example",
 				"access-control-allow-methods: PUT", "access-control-allow-headers: x-q"}},
 		"private network": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"allow_private_network_access":true}`,
-			method: "OPTIONS", headers: append(ask, "access-control-request-private-network: true"), preflight: true,
+			method: "OPTIONS", headers: append(preflightRequest, "access-control-request-private-network: true"), preflight: true,
 			want: []string{"access-control-allow-origin: https://a.example", "access-control-allow-private-network: true"}},
 		"half of the requests, the other half": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":50}}}`,
-			method: "OPTIONS", headers: ask},
+			method: "OPTIONS", headers: preflightRequest},
 		"half of the requests and one in a hundred": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{"numerator":5100,"denominator":"TEN_THOUSAND"}}}`,
-			method: "GET", headers: ask[:1], want: []string{"access-control-allow-origin: https://a.example"}},
+			method: "GET", headers: preflightRequest[:1], want: []string{"access-control-allow-origin: https://a.example"}},
 		"shadow only": {policy: `{"allow_origin_string_match":[{"exact":"*"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`,
-			method: "OPTIONS", headers: ask},
+			method: "OPTIONS", headers: preflightRequest},
 	} {
 		t.Run(name, func(t *testing.T) {
-			preflight, got := exchange(t, metrics.NewStats(), c.policy, c.method, c.headers...)
+			preflight, got := roundTrip(t, metrics.NewStats(), c.policy, c.method, c.headers...)
 			if preflight != c.preflight || !slices.Equal(got, c.want) {
 				t.Errorf("answered: %v, want %v\n%s\nwant\n%s", preflight, c.preflight, strings.Join(got, "\n"), strings.Join(c.want, "\n"))
 			}
@@ -94,13 +94,13 @@ func TestCORS(t *testing.T) {
 	}
 }
 
-func TestCounts(t *testing.T) {
+func TestOriginCounters(t *testing.T) {
 	stats := metrics.NewStats()
 	shadow := `{"allow_origin_string_match":[{"exact":"https://a.example"}],"filter_enabled":{"default_value":{}},"shadow_enabled":{"default_value":{"numerator":100}}}`
-	for _, p := range []string{istiod, shadow} {
-		exchange(t, stats, p, "GET", "origin: https://a.example")
-		exchange(t, stats, p, "GET", "origin: https://b.example")
-		exchange(t, stats, p, "GET")
+	for _, p := range []string{istiodPolicy, shadow} {
+		roundTrip(t, stats, p, "GET", "origin: https://a.example")
+		roundTrip(t, stats, p, "GET", "origin: https://b.example")
+		roundTrip(t, stats, p, "GET")
 	}
 	valid, _ := stats.Lookup("http.cors.origin_valid")
 	invalid, _ := stats.Lookup("http.cors.origin_invalid")
@@ -109,10 +109,10 @@ func TestCounts(t *testing.T) {
 	}
 }
 
-func TestOrigins(t *testing.T) {
+func TestOriginMatchers(t *testing.T) {
 	for _, c := range []struct {
-		matcher  string
-		yes, not []string
+		matcher             string
+		allowed, disallowed []string
 	}{
 		{`{"exact":"https://a"}`, []string{"https://a"}, []string{"https://A", "https://ab"}},
 		{`{"exact":"https://A","ignore_case":true}`, []string{"https://a"}, []string{"https://b"}},
@@ -124,30 +124,30 @@ func TestOrigins(t *testing.T) {
 		{`{"safe_regex":{"regex":"a"},"ignore_case":true}`, []string{"a"}, []string{"A"}},
 		{`{"safe_regex":{"regex":".*"}}`, []string{"https://a.example"}, nil},
 	} {
-		p, err := compile(Parse(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+c.matcher+`]}`))
+		p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+c.matcher+`]}`))
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, o := range c.yes {
-			if !p.allows(o) {
+		for _, o := range c.allowed {
+			if !p.allowsOrigin(o) {
 				t.Errorf("%s does not allow %s", c.matcher, o)
 			}
 		}
-		for _, o := range c.not {
-			if p.allows(o) {
+		for _, o := range c.disallowed {
+			if p.allowsOrigin(o) {
 				t.Errorf("%s allows %s", c.matcher, o)
 			}
 		}
 	}
 }
 
-func TestRefusedAndNoted(t *testing.T) {
+func TestUnsupportedConfig(t *testing.T) {
 	for _, m := range []string{`{"custom":{"name":"x"}}`, `{"safe_regex":{"regex":"("}}`} {
-		if _, err := compile(Parse(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+m+`]}`)); err == nil {
+		if _, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"allow_origin_string_match":[`+m+`]}`)); err == nil {
 			t.Errorf("%s compiled", m)
 		}
 	}
-	p, err := compile(Parse(t, &corsv3.CorsPolicy{}, `{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
+	p, err := compile(ParseJSON(t, &corsv3.CorsPolicy{}, `{"filter_enabled":{"runtime_key":"x","default_value":{"numerator":100}}}`))
 	if err != nil || len(p.Notes()) != 1 {
 		t.Errorf("notes %q, error %v", p.Notes(), err)
 	}

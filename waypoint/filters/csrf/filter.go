@@ -27,23 +27,23 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
 		p, err := compile(c)
-		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + what) }
+		counter := func(suffix string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + suffix) }
 		return &httpFilter{name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid")}, err
 	})
-	return filter.WithRoutes(out, compile)
+	return filter.WithPerRoute(out, compile)
 }
 
 type policy struct {
-	enabled, shadow callout.Share
-	others          route.Names // hosts that may send requests, too
+	enabled, shadow   callout.Fraction
+	additionalOrigins route.NameMatcher // hosts that may send requests, too
 }
 
 func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
-	p := &policy{enabled: callout.NewShare(c.GetFilterEnabled(), callout.All), shadow: callout.NewShare(c.GetShadowEnabled(), callout.Share{})}
+	p := &policy{enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), shadow: callout.RuntimeFraction(c.GetShadowEnabled(), callout.Fraction{})}
 	var err error
-	if p.others, err = route.CompileNames(&matcherv3.ListStringMatcher{Patterns: c.GetAdditionalOrigins()}); err != nil {
+	if p.additionalOrigins, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: c.GetAdditionalOrigins()}); err != nil {
 		err = fmt.Errorf("additional_origins: %w", err)
 	}
 	return p, err
@@ -51,8 +51,8 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 
 type httpFilter struct {
 	filter.Named
-	policy                  *policy
-	missing, invalid, valid *metrics.Counter
+	policy                        *policy
+	missingOrigin, invalid, valid *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -61,19 +61,19 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	default:
 		return filter.Continue
 	}
-	p := filter.At(x, f.Name(), f.policy)
-	enforced := p.enabled.Hits()
-	if !enforced && !p.shadow.Hits() {
+	p := filter.PerRouteOr(x, f.Name(), f.policy)
+	enforced := p.enabled.Sample()
+	if !enforced && !p.shadow.Sample() {
 		return filter.Continue
 	}
-	source, there := x.Request.Get("origin")
-	if !there {
+	source, present := x.Request.Get("origin")
+	if !present {
 		source, _ = x.Request.Get("referer")
 	}
-	switch from := host(source); {
+	switch from := hostFromURL(source); {
 	case from == "":
-		f.missing.Inc()
-	case from == host(x.Request.Scheme+"://"+x.Request.Authority), p.others.Match(from):
+		f.missingOrigin.Inc()
+	case from == hostFromURL(x.Request.Scheme+"://"+x.Request.Authority), p.additionalOrigins.Match(from):
 		f.valid.Inc()
 		return filter.Continue
 	default:
@@ -83,13 +83,13 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.Reply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch", Cause: failures.BadRequest, Why: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
+		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch", Cause: failures.BadRequest, Reason: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }
 
 // host is that of a page, with its port; "": there is none, as in the origin "null".
-func host(page string) string {
-	if u, err := url.Parse(page); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
+func hostFromURL(rawURL string) string {
+	if u, err := url.Parse(rawURL); err == nil && (u.Scheme == "http" || u.Scheme == "https") {
 		return u.Host
 	}
 	return ""

@@ -17,18 +17,18 @@ import (
 
 // inputBuffer is how much compressed data is read ahead. Envoy applies the ratio
 // limit to reads of a similar size.
-const inputBuffer = 32 << 10
+const inputBufferSize = 32 << 10
 
 var errNoMemory = errors.New("not enough memory to decompress the body")
 
 // input counts the compressed bytes and remembers why the source failed.
-type input struct {
-	source filter.Source
+type countingReader struct {
+	source filter.BodySource
 	bytes  uint64
 	err    error // never io.EOF
 }
 
-func (in *input) Read(p []byte) (int, error) {
+func (in *countingReader) Read(p []byte) (int, error) {
 	n, err := in.source.Read(p)
 	in.bytes += uint64(n) //nolint:gosec // Never negative.
 	if err != nil && err != io.EOF {
@@ -38,14 +38,14 @@ func (in *input) Read(p []byte) (int, error) {
 }
 
 // body is the decompressed body of one message. It implements [filter.Source].
-type body struct {
-	filter    *httpFilter
-	direction *direction
-	input     input
-	decoder   io.Reader // nil until the first Read
-	output    uint64
-	err       error // returned by all further reads
-	trailers  header.Fields
+type decompressedBody struct {
+	filter      *httpFilter
+	direction   *direction
+	input       countingReader
+	decoder     io.Reader // nil until the first Read
+	outputBytes uint64
+	err         error // returned by all further reads
+	trailers    header.Fields
 
 	// mu guards the reservation, because the request can end during a Read.
 	mu       sync.Mutex
@@ -53,22 +53,22 @@ type body struct {
 	released bool
 }
 
-func (b *body) Read(p []byte) (int, error) {
+func (b *decompressedBody) Read(p []byte) (int, error) {
 	if b.err != nil {
 		return 0, b.err
 	}
 	before := b.input.bytes
 	n, err := b.decode(p)
-	b.output += uint64(n) //nolint:gosec // Never negative.
+	b.outputBytes += uint64(n) //nolint:gosec // Never negative.
 	b.direction.compressedBytes.Add(b.input.bytes - before)
 	b.direction.uncompressedBytes.Add(uint64(n)) //nolint:gosec // Never negative.
 	switch lib := &b.filter.library; {
 	case b.input.err != nil:
 		n, b.err = 0, b.input.err
-	case b.output > lib.ratio*b.input.bytes+lib.chunkSize:
+	case b.outputBytes > lib.maxRatio*b.input.bytes+lib.chunkSize:
 		n, b.err = 0, &filter.Reply{
 			Status: http.StatusRequestEntityTooLarge, Details: "decompressor_ratio_exceeded", Cause: failures.FilterFailed,
-			Why: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.ratio),
+			Reason: fmt.Sprintf("the %s body expands by more than a factor of %d", lib.encoding, lib.maxRatio),
 		}
 	case err == nil:
 		return n, nil
@@ -83,7 +83,7 @@ func (b *body) Read(p []byte) (int, error) {
 	default:
 		n, b.err = 0, &filter.Reply{
 			Status: http.StatusBadRequest, Details: "decompressor_invalid_body", Cause: failures.FilterFailed,
-			Why: fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
+			Reason: fmt.Sprintf("the body is not valid %s data: %v", lib.encoding, err),
 		}
 	}
 	b.decoder = nil
@@ -92,12 +92,12 @@ func (b *body) Read(p []byte) (int, error) {
 }
 
 // decode reads from the decoder, which it creates when the first byte arrives.
-func (b *body) decode(p []byte) (int, error) {
+func (b *decompressedBody) decode(p []byte) (int, error) {
 	if b.decoder == nil {
-		if err := b.reserve(inputBuffer); err != nil {
+		if err := b.reserve(inputBufferSize); err != nil {
 			return 0, err
 		}
-		r := bufio.NewReaderSize(&b.input, inputBuffer)
+		r := bufio.NewReaderSize(&b.input, inputBufferSize)
 		if _, err := r.Peek(1); err != nil {
 			return 0, err // An empty body stays empty.
 		}
@@ -113,16 +113,16 @@ func (b *body) decode(p []byte) (int, error) {
 	return b.decoder.Read(p)
 }
 
-func (b *body) addTrailers() {
+func (b *decompressedBody) addTrailers() {
 	if received := b.input.source.Trailer(); received != nil {
 		b.trailers = received.Clone()
 	}
 	b.trailers.SetName(b.filter.trailerPrefix+"-compressed-bytes", strconv.FormatUint(b.input.bytes, 10))
-	b.trailers.SetName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.output, 10))
+	b.trailers.SetName(b.filter.trailerPrefix+"-uncompressed-bytes", strconv.FormatUint(b.outputBytes, 10))
 }
 
 // reserve charges memory to the budget until release is called.
-func (b *body) reserve(bytes int) error {
+func (b *decompressedBody) reserve(bytes int) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.released || !b.filter.budget.Hold(int64(bytes)) {
@@ -132,7 +132,7 @@ func (b *body) reserve(bytes int) error {
 	return nil
 }
 
-func (b *body) release() {
+func (b *decompressedBody) release() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.filter.budget.Release(b.reserved)
@@ -141,13 +141,13 @@ func (b *body) release() {
 
 // Buffered reports no data, because only decoding can tell whether the buffered
 // input yields any.
-func (b *body) Buffered() (n int, complete bool) { return 0, b.err == io.EOF }
+func (b *decompressedBody) Buffered() (n int, complete bool) { return 0, b.err == io.EOF }
 
-func (b *body) Trailer() *header.Fields {
+func (b *decompressedBody) Trailer() *header.Fields {
 	if b.err != io.EOF {
 		return nil
 	}
 	return &b.trailers
 }
 
-func (b *body) Close() { b.input.source.Close() }
+func (b *decompressedBody) Close() { b.input.source.Close() }

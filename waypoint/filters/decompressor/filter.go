@@ -40,7 +40,7 @@ type Options struct {
 }
 
 // HTTP returns the filter's compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.Counting(o.compile) }
+func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.NewStatsCompiler(o.compile) }
 
 type httpFilter struct {
 	filter.Named
@@ -59,16 +59,16 @@ type direction struct {
 }
 
 func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Decompressor) (filter.HTTP, error) {
-	lib, err := o.library(c.GetDecompressorLibrary().GetTypedConfig())
+	lib, err := o.compileLibrary(c.GetDecompressorLibrary().GetTypedConfig())
 	if err != nil {
 		return nil, fmt.Errorf("decompressor_library: %w", err)
 	}
 	libraryName := c.GetDecompressorLibrary().GetName()
-	stats += "decompressor." + libraryName + "." + lib.stats + "."
+	stats += "decompressor." + libraryName + "." + lib.statName + "."
 	f := &httpFilter{
 		Named: name, library: lib, budget: o.Budget,
-		request:       o.direction(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
-		response:      o.direction(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
+		request:       o.newDirection(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
+		response:      o.newDirection(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
 		trailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
 	}
 	if !header.ValidToken(f.trailerPrefix) {
@@ -78,7 +78,7 @@ func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Deco
 	return f, nil
 }
 
-func (o Options) direction(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) direction {
+func (o Options) newDirection(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) direction {
 	return direction{
 		enabled:           xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true),
 		ignoreNoTransform: c.GetIgnoreNoTransformHeader(),
@@ -94,7 +94,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	fields := &x.Request.Fields
 	if f.advertise {
 		// As in Envoy, the coding replaces an entry for it that has a q-value.
-		accepted := slices.DeleteFunc(tokens(fields, "accept-encoding"), func(t string) bool {
+		accepted := slices.DeleteFunc(headerTokens(fields, "accept-encoding"), func(t string) bool {
 			coding, _, _ := strings.Cut(t, ";")
 			return strings.EqualFold(strings.TrimSpace(coding), f.library.encoding)
 		})
@@ -113,7 +113,7 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return
 	}
-	codings := tokens(fields, "content-encoding")
+	codings := headerTokens(fields, "content-encoding")
 	if !d.enabled || len(codings) == 0 || !strings.EqualFold(codings[0], f.library.encoding) ||
 		!d.ignoreNoTransform && hasNoTransform(fields) {
 		d.notDecompressed.Inc()
@@ -130,19 +130,19 @@ func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *di
 	} else {
 		fields.DelName("content-encoding")
 	}
-	b := &body{filter: f, direction: d, input: input{source: source}}
+	b := &decompressedBody{filter: f, direction: d, input: countingReader{source: source}}
 	x.OnEnd(b.release)
-	x.GiveBody(b)
+	x.SetBodySource(b)
 }
 
 func hasNoTransform(fields *header.Fields) bool {
-	return slices.ContainsFunc(tokens(fields, "cache-control"), func(t string) bool {
+	return slices.ContainsFunc(headerTokens(fields, "cache-control"), func(t string) bool {
 		return strings.EqualFold(t, "no-transform")
 	})
 }
 
 // tokens returns the non-empty elements of a comma-separated header.
-func tokens(fields *header.Fields, name string) (list []string) {
+func headerTokens(fields *header.Fields, name string) (list []string) {
 	value, _ := fields.Joined(name)
 	for t := range strings.SplitSeq(value, ",") {
 		if t = strings.TrimSpace(t); t != "" {

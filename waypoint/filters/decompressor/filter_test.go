@@ -50,32 +50,32 @@ func (c coding) compress(text string) []byte {
 	return b.Bytes()
 }
 
-func (c coding) filter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
+func (c coding) buildFilter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
 	t.Helper()
-	config := filtertest.Parse(t, &decompressorv3.Decompressor{}, `{"decompressor_library": {"name": "lib", "typed_config":
+	config := filtertest.ParseJSON(t, &decompressorv3.Decompressor{}, `{"decompressor_library": {"name": "lib", "typed_config":
 		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
-	return filtertest.Build(t, HTTP(Options{Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries()}), "f", config)
+	return filtertest.MustCompile(t, HTTP(Options{Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries()}), "f", config)
 }
 
 // source is a compressed body that arrives through a reader.
-type source struct{ io.Reader }
+type readerSource struct{ io.Reader }
 
-func (source) Buffered() (int, bool)   { return 0, false }
-func (source) Trailer() *header.Fields { return nil }
-func (source) Close()                  {}
+func (readerSource) Buffered() (int, bool)   { return 0, false }
+func (readerSource) Trailer() *header.Fields { return nil }
+func (readerSource) Close()                  {}
 
 // start passes a request through the filter and returns its decompressed body.
-func (c coding) start(t *testing.T, budget *h2.Budget, compressed io.Reader) (filter.Source, *filtertest.Life) {
+func (c coding) startRequest(t *testing.T, budget *h2.Budget, compressed io.Reader) (filter.BodySource, *filtertest.FakeCallbacks) {
 	t.Helper()
 	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
-	life := filtertest.LifeOf(x)
-	life.Body = []byte{}
-	c.filter(t, budget, "").Request(x)
-	life.Given.(*body).input.source = source{compressed}
-	return life.Given, life
+	callbacks := filtertest.CallbacksOf(x)
+	callbacks.Body = []byte{}
+	c.buildFilter(t, budget, "").Request(x)
+	callbacks.BodySource.(*decompressedBody).input.source = readerSource{compressed}
+	return callbacks.BodySource, callbacks
 }
 
-func TestBodies(t *testing.T) {
+func TestDecompressBody(t *testing.T) {
 	var long strings.Builder
 	for random := rand.New(rand.NewPCG(1, 2)); long.Len() < 300<<10; {
 		fmt.Fprintln(&long, "line", random.IntN(1e6))
@@ -103,7 +103,7 @@ func TestBodies(t *testing.T) {
 				if tt.budget > 0 {
 					budget.SetLimit(tt.budget)
 				}
-				decompressed, _ := c.start(t, budget, bytes.NewReader(tt.input))
+				decompressed, _ := c.startRequest(t, budget, bytes.NewReader(tt.input))
 				got, err := io.ReadAll(decompressed)
 				if budget.Held() != 0 {
 					t.Errorf("%d bytes are still reserved", budget.Held())
@@ -138,7 +138,7 @@ func TestStreaming(t *testing.T) {
 		_, _ = io.WriteString(w, "event")
 		_ = w.Flush()
 		budget, errWait := h2.NewBudget(1<<30), errors.New("read beyond the first event")
-		decompressed, life := c.start(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
+		decompressed, callbacks := c.startRequest(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
 		p := make([]byte, 100)
 		if n, err := decompressed.Read(p); string(p[:n]) != "event" || err != nil {
 			t.Errorf("%s: Read = %q, %v", c.name, p[:n], err)
@@ -146,7 +146,7 @@ func TestStreaming(t *testing.T) {
 		if budget.Held() == 0 {
 			t.Errorf("%s: no memory is reserved", c.name)
 		}
-		if life.End(); budget.Held() != 0 {
+		if callbacks.End(); budget.Held() != 0 {
 			t.Errorf("%s: %d bytes are still reserved", c.name, budget.Held())
 		}
 		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {
@@ -174,8 +174,8 @@ func TestRequestHeaders(t *testing.T) {
 		{`, "request_direction_config": {"advertise_accept_encoding": false}`, nil, "|5|"},
 	} {
 		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
-		filtertest.LifeOf(x).Body = []byte("12345")
-		codings()[0].filter(t, nil, c.settings).Request(x)
+		filtertest.CallbacksOf(x).Body = []byte("12345")
+		codings()[0].buildFilter(t, nil, c.settings).Request(x)
 		value := func(name string) string { v, _ := x.Request.Get(name); return v }
 		if got := value("content-encoding") + "|" + value("content-length") + "|" + value("accept-encoding"); got != c.want {
 			t.Errorf("%s %q: got %q, want %q", c.settings, c.headers, got, c.want)

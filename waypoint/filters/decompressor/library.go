@@ -34,15 +34,15 @@ const (
 
 // A library decodes one content coding.
 type library struct {
-	encoding, stats string
-	open            compressor.Opener
+	encoding, statName string
+	open               compressor.Opener
 	// The output may be at most ratio times the input plus chunkSize bytes. Envoy
 	// checks the ratio once per chunk, so it never limits a small body.
-	ratio, chunkSize uint64
+	maxRatio, chunkSize uint64
 }
 
 // library compiles the configuration of a decompressor library.
-func (o Options) library(config *anypb.Any) (library, error) {
+func (o Options) compileLibrary(config *anypb.Any) (library, error) {
 	m, err := config.UnmarshalNew()
 	if err != nil {
 		return library{}, fmt.Errorf("%s is not supported", config.MessageName())
@@ -50,21 +50,21 @@ func (o Options) library(config *anypb.Any) (library, error) {
 	switch c := m.(type) {
 	case *gzipv3.Gzip:
 		return library{
-			encoding: "gzip", stats: "gzip", open: openGzip,
-			ratio:     uint64(xdsvalue.Or(c.GetMaxInflateRatio(), defaultRatio)),
+			encoding: "gzip", statName: "gzip", open: openGzip,
+			maxRatio:  uint64(xdsvalue.Or(c.GetMaxInflateRatio(), defaultRatio)),
 			chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *zstdv3.Zstd:
 		return library{
-			encoding: "zstd", stats: "zstd", open: openZstd,
-			ratio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+			encoding: "zstd", statName: "zstd", open: openZstd,
+			maxRatio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
 		}, c.Validate()
 	case *brotliv3.Brotli:
 		for _, l := range o.Libraries {
 			if l.Encoding == "br" && l.Open != nil {
 				return library{
-					encoding: l.Encoding, stats: l.Stats, open: l.Open,
-					ratio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+					encoding: l.Encoding, statName: l.StatName, open: l.Open,
+					maxRatio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
 				}, c.Validate()
 			}
 		}

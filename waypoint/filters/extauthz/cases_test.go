@@ -47,14 +47,14 @@ import (
 var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
 // shared are the cases that e2e/extauthz holds beside a real Envoy. What they come to here is in testdata/cases.txt, so that a change shows without one.
-const shared = "../../../e2e/parity/extauthz/testdata/cases.yaml"
+const sharedCasesFile = "../../../e2e/parity/extauthz/testdata/cases.yaml"
 
-type object = map[string]any
+type jsonObject = map[string]any
 
 // sharedService says what the last part of a request's path names, over gRPC and over HTTP.
-type sharedService struct {
+type scriptedService struct {
 	servicev3.UnimplementedAuthorizationServer
-	GRPC map[string]object
+	GRPC map[string]jsonObject
 	HTTP map[string]struct {
 		Status  int
 		Headers map[string][]string
@@ -62,36 +62,36 @@ type sharedService struct {
 	}
 	Cases []struct {
 		Name                string
-		Filter, Route, Host object
+		Filter, Route, Host jsonObject
 		Requests            []string
 	}
-	asked atomic.Value // a string
-	mu    sync.Mutex
-	ends  *servicev3.AttributeContext // of the first question: the others are shown without them, if they are the same
+	lastRequest atomic.Value // a string
+	mu          sync.Mutex
+	firstPeers  *servicev3.AttributeContext // of the first question: the others are shown without them, if they are the same
 }
 
-func (s *sharedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (s *scriptedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	q = proto.CloneOf(q)
 	a := q.GetAttributes()
 	s.mu.Lock()
-	if a.GetRequest().Time = nil; s.ends == nil {
-		s.ends = proto.CloneOf(a)
-	} else if proto.Equal(a.GetSource(), s.ends.GetSource()) && proto.Equal(a.GetDestination(), s.ends.GetDestination()) {
+	if a.GetRequest().Time = nil; s.firstPeers == nil {
+		s.firstPeers = proto.CloneOf(a)
+	} else if proto.Equal(a.GetSource(), s.firstPeers.GetSource()) && proto.Equal(a.GetDestination(), s.firstPeers.GetDestination()) {
 		a.Source, a.Destination = nil, nil
 	}
 	s.mu.Unlock()
-	s.asked.Store(canonical(a))
+	s.lastRequest.Store(canonicalJSON(a))
 	path, _, _ := strings.Cut(q.GetAttributes().GetRequest().GetHttp().GetPath(), "?")
 	name := path[strings.LastIndexByte(path, '/')+1:]
 	if name == "hang" {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	answer, ok := s.GRPC[name]
+	response, ok := s.GRPC[name]
 	if !ok {
 		return nil, status.Error(codes.Unavailable, "no such answer")
 	}
-	text, err := json.Marshal(answer)
+	text, err := json.Marshal(response)
 	if err != nil {
 		return nil, err
 	}
@@ -99,13 +99,13 @@ func (s *sharedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*
 	return r, protojson.Unmarshal(text, r)
 }
 
-func (s *sharedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *scriptedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
-	asked := r.Method + " " + r.URL.RequestURI() + " " + r.Host
+	summary := r.Method + " " + r.URL.RequestURI() + " " + r.Host
 	for _, k := range slices.Sorted(maps.Keys(r.Header)) {
-		asked += " " + k + "=" + strings.Join(r.Header[k], "|")
+		summary += " " + k + "=" + strings.Join(r.Header[k], "|")
 	}
-	s.asked.Store(asked + " " + string(body))
+	s.lastRequest.Store(summary + " " + string(body))
 	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
 	if name == "hang" {
 		<-r.Context().Done()
@@ -124,7 +124,7 @@ func (s *sharedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // canonical is JSON that does not change between runs.
-func canonical(m proto.Message) string {
+func canonicalJSON(m proto.Message) string {
 	text, err := protojson.Marshal(m)
 	var sorted any
 	if err == nil && json.Unmarshal(text, &sorted) == nil {
@@ -137,9 +137,9 @@ func canonical(m proto.Message) string {
 }
 
 // inMemory is a network that has its listeners by address.
-type inMemory map[string]*bufconn.Listener
+type inMemoryNetwork map[string]*bufconn.Listener
 
-func (n inMemory) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+func (n inMemoryNetwork) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
 	if l := n[address]; l != nil {
 		return l.DialContext(ctx)
 	}
@@ -147,54 +147,54 @@ func (n inMemory) DialContext(ctx context.Context, _, address string) (net.Conn,
 }
 
 // Time is simulated: some cases have a timeout of 0.3 s, which only a service that hangs may exceed.
-func TestSharedCases(t *testing.T) { synctest.Test(t, sharedCases) }
+func TestSharedCases(t *testing.T) { synctest.Test(t, runSharedCases) }
 
-func sharedCases(t *testing.T) {
-	text, err := os.ReadFile(shared)
+func runSharedCases(t *testing.T) {
+	text, err := os.ReadFile(sharedCasesFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &sharedService{}
+	s := &scriptedService{}
 	if err := yaml.Unmarshal(text, s); err != nil {
 		t.Fatal(err)
 	}
 	at := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port} }
 	overGRPC, overHTTP := bufconn.Listen(1<<16), bufconn.Listen(1<<16)
 	t.Cleanup(func() { _ = overHTTP.Close() })
-	network := cluster.Options{Dialer: inMemory{at(2).String(): overGRPC, at(3).String(): overHTTP}}
+	network := cluster.Options{Dialer: inMemoryNetwork{at(2).String(): overGRPC, at(3).String(): overHTTP}}
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, s)
 	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
-	o := deps.Parts{Stats: metrics.NewStats(), Clusters: clustersWith(t, network, to("authz", at(2), compiled.UpstreamHTTP2), to("authz-http", at(3), compiled.UpstreamHTTP1),
-		to("closed", at(1), compiled.UpstreamHTTP2))}
+	o := deps.Deps{Stats: metrics.NewStats(), Clusters: newClusterManagerWith(t, network, staticCluster("authz", at(2), compiled.UpstreamHTTP2), staticCluster("authz-http", at(3), compiled.UpstreamHTTP1),
+		staticCluster("closed", at(1), compiled.UpstreamHTTP2))}
 
 	var got strings.Builder
 	for _, c := range s.Cases {
 		fmt.Fprintf(&got, "## %s\n\n", c.Name)
 		compiler := HTTP(o)
 		c.Filter["transport_api_version"] = "V3"
-		f := Build(t, compiler, "authz", Parse(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))
-		configs := func(of object) map[string]any {
+		f := MustCompile(t, compiler, "authz", ParseJSON(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))
+		configs := func(of jsonObject) map[string]any {
 			if of == nil {
 				return nil
 			}
-			config, err := compiler.NewRoute(Parse(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
+			config, err := compiler.NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
 			if err != nil {
 				t.Fatal(err)
 			}
 			return map[string]any{"authz": config}
 		}
 		plan := &structpb.Struct{Fields: map[string]*structpb.Value{"plan": structpb.NewStringValue("gold")}}
-		r := &route.Route{Host: &route.VirtualHost{Config: &route.Config{}, Level: route.Level{FilterConfigs: configs(c.Host)}}, Level: route.Level{FilterConfigs: configs(c.Route)},
+		r := &route.Route{VirtualHost: &route.VirtualHost{Config: &route.Config{}, Scope: route.Scope{FilterConfigs: configs(c.Host)}}, Scope: route.Scope{FilterConfigs: configs(c.Route)},
 			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}}}
 		for _, request := range c.Requests {
-			s.asked.Store("nobody")
-			x := exchangeOf(request)
-			LifeOf(x).To, LifeOf(x).Cluster, LifeOf(x).Config = r, "pod", r.FilterConfig("authz", nil)
-			came := run(f, x)
-			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, shortened(s.asked.Load().(string)), shortened(came))
+			s.lastRequest.Store("nobody")
+			x := parseExchange(request)
+			CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster, CallbacksOf(x).PerRouteConfig = r, "pod", r.FilterConfig("authz", nil)
+			outcome := runAndDescribe(f, x)
+			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, abbreviate(s.lastRequest.Load().(string)), abbreviate(outcome))
 		}
 	}
 	const file = "testdata/cases.txt"
@@ -218,7 +218,7 @@ func sharedCases(t *testing.T) {
 	}
 }
 
-func asJSON(t *testing.T, o object) string {
+func asJSON(t *testing.T, o jsonObject) string {
 	t.Helper()
 	text, err := json.Marshal(o)
 	if err != nil {
@@ -228,7 +228,7 @@ func asJSON(t *testing.T, o object) string {
 }
 
 // shortened leaves the ends of what is long, and how long it is.
-func shortened(s string) string {
+func abbreviate(s string) string {
 	if len(s) <= 4000 {
 		return s
 	}
@@ -236,7 +236,7 @@ func shortened(s string) string {
 }
 
 // exchangeOf reads "header=value … METHOD /path body", as e2e/extauthz does.
-func exchangeOf(request string) *filter.Exchange {
+func parseExchange(request string) *filter.Exchange {
 	method, path, body := http.MethodGet, "", ""
 	var headers []string
 	for _, w := range strings.Fields(request) {
@@ -260,7 +260,7 @@ func exchangeOf(request string) *filter.Exchange {
 	}
 	x := New(method, path, headers...)
 	if body != "" {
-		LifeOf(x).Body = []byte(body)
+		CallbacksOf(x).Body = []byte(body)
 	}
 	if _, marked := x.Request.Get("x-mark"); marked {
 		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]")
@@ -269,7 +269,7 @@ func exchangeOf(request string) *filter.Exchange {
 }
 
 // pairs writes name, value, name, value as lines.
-func pairs(list []string) (all string) {
+func formatHeaders(list []string) (all string) {
 	for i := 0; i+1 < len(list); i += 2 {
 		all += " " + list[i] + "=" + list[i+1]
 	}
@@ -277,7 +277,7 @@ func pairs(list []string) (all string) {
 }
 
 // run takes a request through the filter, and says what came of it.
-func run(f filter.HTTP, x *filter.Exchange) string {
+func runAndDescribe(f filter.HTTP, x *filter.Exchange) string {
 	lines := func(h *header.Fields) (all string) {
 		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })
 		return all
@@ -285,7 +285,7 @@ func run(f filter.HTTP, x *filter.Exchange) string {
 	switch f.Request(x) {
 	case filter.Stop:
 		r := x.TakeReply()
-		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, pairs(r.Headers), r.GRPC, telemetry.FlagsOf(r.Flag), r.Body)
+		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, formatHeaders(r.Headers), r.GRPCStatus, telemetry.FlagsOf(r.Flag), r.Body)
 	case filter.Abandon:
 		return "client is no longer waiting for the response"
 	}
@@ -293,14 +293,14 @@ func run(f filter.HTTP, x *filter.Exchange) string {
 	x.Response.Fields.Append("x-pod", "1")
 	out := "passes " + x.Request.Method + " " + x.Request.Path + " " + x.Request.Authority + lines(&x.Request.Fields)
 	f.(interface{ Response(*filter.Exchange) }).Response(x)
-	x.Forget()
+	x.ResetLocals()
 	out += ", and back" + lines(&x.Response.Fields)
-	if LifeOf(x).Cleared > 0 {
+	if CallbacksOf(x).ClearRouteCalls > 0 {
 		out += ", by another route"
 	}
-	if s := x.Metadata.Struct(namespace); s != nil {
+	if s := x.Metadata.Struct(metadataNamespace); s != nil {
 		delete(s.GetFields(), "ext_authz_duration")
-		out += ", metadata " + canonical(s)
+		out += ", metadata " + canonicalJSON(s)
 	}
 	if state, ok := x.FilterState("authz.shadow"); ok {
 		out += ", shadow " + state

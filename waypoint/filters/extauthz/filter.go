@@ -43,25 +43,25 @@ import (
 )
 
 // namespace is where the service's dynamic metadata goes.
-const namespace = "envoy.filters.http.ext_authz"
+const metadataNamespace = "envoy.filters.http.ext_authz"
 
 // defaultTimeout is Envoy's for a call to the service. istiod sends ten minutes unless the provider says otherwise.
 const defaultTimeout = 200 * time.Millisecond
 
 // HTTP returns the compiler of the HTTP filter.
-func HTTP(parts deps.Parts) filter.Compiler[filter.HTTP] {
+func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	out := filter.Counting(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
-	return filter.WithRoutes(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRoute(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // bodySettings say how much of a body the service sees.
 type bodySettings struct {
-	limit   int // 0: nothing
-	partial bool
-	bytes   bool // pack_as_bytes
+	limit        int // 0: nothing
+	allowPartial bool
+	packAsBytes  bool // pack_as_bytes
 }
 
 func newBodySettings(c *authzv3.BufferSettings) bodySettings {
@@ -69,52 +69,52 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 }
 
 type httpFilter struct {
-	*common
-	filter.Noted
-	service service
+	*baseFilter
+	filter.NoteList
+	service authzService
 	body    bodySettings
 
-	enabled     callout.Share
-	denyIfNot   bool // deny_at_disable
-	errorStatus int
-	tellFailure bool // failure_mode_allow_header_add
+	enabledFraction  callout.Fraction
+	denyAtDisable    bool // deny_at_disable
+	errorStatus      int
+	addFailureHeader bool // failure_mode_allow_header_add
 
-	about       attributes
-	strict      bool // validate_mutations
-	rules       *callout.Rules
-	reroute     bool // clear_route_cache
-	rerouteFor  map[string]bool
-	keepNoData  bool // enable_dynamic_metadata_ingestion is false
-	longestBody int  // max_denied_response_body_bytes; 0: any
+	attributes         attributeConfig
+	validateMutations  bool // validate_mutations
+	mutationRules      *callout.MutationRules
+	clearRouteCache    bool // clear_route_cache
+	clearRouteHeaders  map[string]bool
+	ignoreMetadata     bool // enable_dynamic_metadata_ingestion is false
+	maxDeniedBodyBytes int  // max_denied_response_body_bytes; 0: any
 
-	count counters
+	counters counters
 }
 
-func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Parts) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Deps) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
-		body:    newBodySettings(c.GetWithRequestBody()),
-		enabled: callout.NewShare(c.GetFilterEnabled(), callout.All), denyIfNot: c.GetDenyAtDisable().GetDefaultValue().GetValue(),
-		errorStatus: statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
-		tellFailure: c.GetFailureModeAllowHeaderAdd(),
-		strict:      c.GetValidateMutations(), reroute: c.GetClearRouteCache(), rerouteFor: set(c.GetClearRouteCacheHeaders()),
-		keepNoData:  !xdsvalue.Or(c.GetEnableDynamicMetadataIngestion(), true),
-		longestBody: int(c.GetMaxDeniedResponseBodyBytes()),
-		count:       newCounters(o.Stats, base, c.GetStatPrefix()),
+		body:            newBodySettings(c.GetWithRequestBody()),
+		enabledFraction: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), denyAtDisable: c.GetDenyAtDisable().GetDefaultValue().GetValue(),
+		errorStatus:       statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
+		addFailureHeader:  c.GetFailureModeAllowHeaderAdd(),
+		validateMutations: c.GetValidateMutations(), clearRouteCache: c.GetClearRouteCache(), clearRouteHeaders: lowercaseSet(c.GetClearRouteCacheHeaders()),
+		ignoreMetadata:     !xdsvalue.Or(c.GetEnableDynamicMetadataIngestion(), true),
+		maxDeniedBodyBytes: int(c.GetMaxDeniedResponseBodyBytes()),
+		counters:           newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
-	if f.common, err = newCommon(name, c, o); err != nil {
+	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
-	if f.about, err = newAttributes(c); err != nil {
+	if f.attributes, err = newAttributeConfig(c); err != nil {
 		return nil, err
 	}
-	if f.rules, err = callout.NewRules(c.GetDecoderHeaderMutationRules()); err != nil {
-		return nil, wrap("decoder_header_mutation_rules", err)
+	if f.mutationRules, err = callout.NewMutationRules(c.GetDecoderHeaderMutationRules()); err != nil {
+		return nil, wrapFieldError("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.Noted, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
+	if f.service, f.NoteList, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
 		err = errors.New("grpc_service or http_service is required")
 	}
 	return f, err
@@ -122,39 +122,39 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *deps.Parts)
 
 // perRoute is an ExtAuthzPerRoute.
 type perRoute struct {
-	filter.Noted
-	disabled   bool
-	extensions map[string]string
-	noBody     bool
-	body       *bodySettings // nil: the filter's
-	service    service       // nil: the filter's
+	filter.NoteList
+	disabled    bool
+	extensions  map[string]string
+	disableBody bool
+	body        *bodySettings // nil: the filter's
+	service     authzService  // nil: the filter's
 }
 
-func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Parts) (any, error) {
+func compileRoute(c *authzv3.ExtAuthzPerRoute, o *deps.Deps) (any, error) {
 	s := c.GetCheckSettings()
-	r := &perRoute{disabled: c.GetDisabled(), extensions: s.GetContextExtensions(), noBody: s.GetDisableRequestBodyBuffering()}
+	r := &perRoute{disabled: c.GetDisabled(), extensions: s.GetContextExtensions(), disableBody: s.GetDisableRequestBodyBuffering()}
 	if b := s.GetWithRequestBody(); b != nil {
-		if r.noBody {
+		if r.disableBody {
 			return nil, errors.New("check_settings: disable_request_body_buffering and with_request_body may not both be set")
 		}
 		settings := newBodySettings(b)
 		r.body = &settings
 	}
 	var err error
-	r.service, r.Noted, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
-	return r, wrap("check_settings", err)
+	r.service, r.NoteList, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
+	return r, wrapFieldError("check_settings", err)
 }
 
 // service is who decides.
-type service interface {
+type authzService interface {
 	// check asks about a request. An error is no answer; consult.ErrGone: nobody waits for one.
-	check(x *filter.Exchange, f *httpFilter, q *question) (*answer, error)
+	check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error)
 	// name is that of its cluster.
-	name() string
+	clusterName() string
 }
 
 // newService compiles the one that is set; nil: neither is.
-func newService(g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Parts) (s service, notes []string, err error) {
+func newService(g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Deps) (s authzService, notes []string, err error) {
 	if g != nil {
 		s, err = newGRPCService(g)
 	} else if h != nil {
@@ -164,14 +164,14 @@ func newService(g *corev3.GrpcService, h *authzv3.HttpService, o *deps.Parts) (s
 }
 
 // statusOr is a status that an answer can have.
-func statusOr(status, otherwise int) int {
+func statusOr(status, fallback int) int {
 	if status < http.StatusOK || status > 599 {
-		return otherwise
+		return fallback
 	}
 	return status
 }
 
-func set(names []string) map[string]bool {
+func lowercaseSet(names []string) map[string]bool {
 	if len(names) == 0 {
 		return nil
 	}
@@ -183,7 +183,7 @@ func set(names []string) map[string]bool {
 }
 
 // wrap puts the name of a field before the error about something in it; nil stays.
-func wrap(field string, err error) error {
+func wrapFieldError(field string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -207,9 +207,9 @@ func newCounters(stats *metrics.Stats, base, prefix string) counters {
 }
 
 // inc counts; a cluster of "" is none.
-func (c *counters) inc(what, cluster string) {
-	c.stats.EnvoyCounter(c.base + c.prefix + what).Inc()
+func (c *counters) inc(name, cluster string) {
+	c.stats.EnvoyCounter(c.base + c.prefix + name).Inc()
 	if cluster != "" {
-		c.stats.Counter("cluster.{cluster_name}."+c.prefix+what, cluster).Inc()
+		c.stats.Counter("cluster.{cluster_name}."+c.prefix+name, cluster).Inc()
 	}
 }

@@ -33,18 +33,18 @@ import (
 )
 
 // authorizer is an authorization service over real gRPC. What it says is protobuf JSON; what is none is an error.
-type authorizer struct {
+type fakeAuthorizer struct {
 	servicev3.UnimplementedAuthorizationServer
-	mu     sync.Mutex
-	answer string
-	asked  []*servicev3.CheckRequest
-	hang   chan struct{} // not nil: closed when a call hangs
+	mu           sync.Mutex
+	responseJSON string
+	requests     []*servicev3.CheckRequest
+	hang         chan struct{} // not nil: closed when a call hangs
 }
 
-func (s *authorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+func (s *fakeAuthorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
 	s.mu.Lock()
-	s.asked = append(s.asked, q)
-	answer, hang := s.answer, s.hang
+	s.requests = append(s.requests, q)
+	response, hang := s.responseJSON, s.hang
 	s.mu.Unlock()
 	if hang != nil {
 		close(hang)
@@ -52,43 +52,43 @@ func (s *authorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*ser
 		return nil, ctx.Err()
 	}
 	a := &servicev3.CheckResponse{}
-	return a, protojson.Unmarshal([]byte(answer), a)
+	return a, protojson.Unmarshal([]byte(response), a)
 }
 
 // world has the service, as cluster "grpc".
-type world struct {
-	t     *testing.T
-	s     *authorizer
-	o     deps.Parts
-	stats *metrics.Stats
+type testEnv struct {
+	t       *testing.T
+	service *fakeAuthorizer
+	deps    deps.Deps
+	stats   *metrics.Stats
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Helper()
-	w := &world{t: t, s: &authorizer{}, stats: metrics.NewStats()}
+	w := &testEnv{t: t, service: &fakeAuthorizer{}, stats: metrics.NewStats()}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	servicev3.RegisterAuthorizationServer(server, w.s)
+	servicev3.RegisterAuthorizationServer(server, w.service)
 	go func() { _ = server.Serve(l) }() // ends with Stop
 	t.Cleanup(server.Stop)
-	w.o = deps.Parts{Stats: w.stats, Clusters: clusters(t, to("grpc", l.Addr(), compiled.UpstreamHTTP2), to("http1", l.Addr(), compiled.UpstreamHTTP1),
-		to("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2))}
+	w.deps = deps.Deps{Stats: w.stats, Clusters: newClusterManager(t, staticCluster("grpc", l.Addr(), compiled.UpstreamHTTP2), staticCluster("http1", l.Addr(), compiled.UpstreamHTTP1),
+		staticCluster("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, compiled.UpstreamHTTP2))}
 	return w
 }
 
-func clusters(t *testing.T, list ...*compiled.Cluster) *cluster.Manager {
+func newClusterManager(t *testing.T, list ...*compiled.Cluster) *cluster.Manager {
 	t.Helper()
-	return clustersWith(t, cluster.Options{}, list...)
+	return newClusterManagerWith(t, cluster.Options{}, list...)
 }
 
-func clustersWith(t *testing.T, o cluster.Options, list ...*compiled.Cluster) *cluster.Manager {
+func newClusterManagerWith(t *testing.T, o cluster.Options, list ...*compiled.Cluster) *cluster.Manager {
 	t.Helper()
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
-	p := &compiled.Program{Clusters: map[string]*compiled.Cluster{}}
+	p := &compiled.Config{Clusters: map[string]*compiled.Cluster{}}
 	for _, c := range list {
 		p.Clusters[c.Name] = c
 	}
@@ -96,39 +96,39 @@ func clustersWith(t *testing.T, o cluster.Options, list ...*compiled.Cluster) *c
 	return m
 }
 
-func to(name string, at net.Addr, p compiled.Protocol) *compiled.Cluster {
+func staticCluster(name string, at net.Addr, p compiled.Protocol) *compiled.Cluster {
 	const many = 1 << 30
 	addr := at.String()
-	return &compiled.Cluster{Name: name, Protocol: p, Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
+	return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		Endpoints: []*compiled.Endpoint{{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
 }
 
 // requests are what the service has been asked.
-func (w *world) requests() []*servicev3.CheckRequest {
-	w.s.mu.Lock()
-	defer w.s.mu.Unlock()
-	return w.s.asked
+func (w *testEnv) requests() []*servicev3.CheckRequest {
+	w.service.mu.Lock()
+	defer w.service.mu.Unlock()
+	return w.service.requests
 }
 
-func (w *world) says(answer string) {
-	w.s.mu.Lock()
-	defer w.s.mu.Unlock()
-	w.s.answer = answer
+func (w *testEnv) setResponse(response string) {
+	w.service.mu.Lock()
+	defer w.service.mu.Unlock()
+	w.service.responseJSON = response
 }
 
-func (w *world) filter(cluster, config string) filter.HTTP {
+func (w *testEnv) grpcFilter(cluster, config string) filter.HTTP {
 	w.t.Helper()
-	return Build(w.t, HTTP(w.o), "authz", Parse(w.t, &authzv3.ExtAuthz{},
+	return MustCompile(w.t, HTTP(w.deps), "authz", ParseJSON(w.t, &authzv3.ExtAuthz{},
 		`{"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+`"},"timeout":"60s"}`+config+`}`))
 }
 
 // Whatever keeps the service from saying yes keeps the request from passing, save where failure_mode_allow is set and the service failed.
 func TestFailsClosed(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for _, c := range []struct {
-		cluster, answer, details string
-		status                   int
-		passesOpen               bool
+		cluster, response, details string
+		status                     int
+		passesOpen                 bool
 	}{
 		{"grpc", `{"status":{"code":7}}`, detailsDenied, 403, false},
 		{"grpc", `{"status":{"code":99}}`, detailsDenied, 403, false},
@@ -144,62 +144,62 @@ func TestFailsClosed(t *testing.T) {
 		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user:","value":"a"}}]}}`, detailsInvalid, 500, false},
 		{"grpc", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"b HTTP/1.1\r\n"}]}}`, detailsInvalid, 500, false},
 	} {
-		w.says(c.answer)
+		w.setResponse(c.response)
 		x := New("GET", "/")
-		if w.filter(c.cluster, "").Request(x) != filter.Stop {
-			t.Fatalf("%s %s: it passes", c.cluster, c.answer)
+		if w.grpcFilter(c.cluster, "").Request(x) != filter.Stop {
+			t.Fatalf("%s %s: it passes", c.cluster, c.response)
 		}
 		if r := x.TakeReply(); r.Status != c.status || r.Details != c.details || r.Flag != telemetry.FlagUnauthorizedExternalService {
-			t.Errorf("%s %s: %+v", c.cluster, c.answer, r)
+			t.Errorf("%s %s: %+v", c.cluster, c.response, r)
 		}
 		if a := &x.Record.Authz; a.Verdict == nil || a.Allowed || a.Action != "CUSTOM" || !strings.Contains(a.Reason(), "service") {
-			t.Errorf("%s %s: the record says %+v", c.cluster, c.answer, a)
+			t.Errorf("%s %s: the record says %+v", c.cluster, c.response, a)
 		}
-		if got := w.filter(c.cluster, `,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != c.passesOpen {
-			t.Errorf("%s %s: with failure_mode_allow it passes: %v", c.cluster, c.answer, got)
+		if got := w.grpcFilter(c.cluster, `,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != c.passesOpen {
+			t.Errorf("%s %s: with failure_mode_allow it passes: %v", c.cluster, c.response, got)
 		}
 	}
 }
 
 // With shadow_mode the service is asked, and what it says is told, but everybody passes.
 func TestShadowMode(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	var log bytes.Buffer
 	events := eventlog.New(slog.New(slog.NewTextHandler(&log, nil)))
-	w.o.Denials = rbac.NewDenials(events)
-	w.o.Decisions = metrics.NewDecisions(time.Now)
-	for _, c := range []struct{ cluster, answer, state string }{
+	w.deps.Denials = rbac.NewDenialLogger(events)
+	w.deps.Decisions = metrics.NewDecisions(time.Now)
+	for _, c := range []struct{ cluster, response, state string }{
 		{"grpc", `{"ok_response":{"headers":[{"header":{"key":"x-user","value":"joe"}}]}}`, `{"check_result":"OK","status_code":200}`},
 		{"grpc", `{"status":{"code":7},"denied_response":{"status":{"code":401},"headers":[{"header":{"key":"x-why","value":"a"}}]}}`,
 			`{"check_result":"DENIED","status_code":401,"response_headers":[{"key":"x-why","value":"a"}]}`},
 		{"closed", ``, `{"check_result":"ERROR","status_code":403}`},
 	} {
-		w.says(c.answer)
+		w.setResponse(c.response)
 		x := New("GET", "/")
-		if w.filter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
-			t.Errorf("%s: %+v", c.answer, x.TakeReply())
+		if w.grpcFilter(c.cluster, `,"shadow_mode":true`).Request(x) != filter.Continue {
+			t.Errorf("%s: %+v", c.response, x.TakeReply())
 		}
 		if got, _ := x.FilterState("authz.shadow"); got != c.state {
-			t.Errorf("%s: the filter state is %s, want %s", c.answer, got, c.state)
+			t.Errorf("%s: the filter state is %s, want %s", c.response, got, c.state)
 		}
 		if x.Record.Authz.Verdict != nil {
-			t.Errorf("%s: the record says %+v", c.answer, x.Record.Authz)
+			t.Errorf("%s: the record says %+v", c.response, x.Record.Authz)
 		}
-		if user, _ := x.Request.Get("x-user"); (user == "joe") != strings.Contains(c.answer, "joe") {
-			t.Errorf("%s: x-user is %q", c.answer, user)
+		if user, _ := x.Request.Get("x-user"); (user == "joe") != strings.Contains(c.response, "joe") {
+			t.Errorf("%s: x-user is %q", c.response, user)
 		}
 	}
-	w.says(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
+	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":":path","value":"/admin"}}]}}`)
 	x := New("GET", "/")
-	if w.filter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop || x.TakeReply().Details != detailsInvalid || x.Record.Authz.Verdict == nil {
+	if w.grpcFilter("grpc", `,"shadow_mode":true`).Request(x) != filter.Stop || x.TakeReply().Details != detailsInvalid || x.Record.Authz.Verdict == nil {
 		t.Errorf("an answer that cannot be obeyed: %+v", x.Record.Authz)
 	}
 
-	f := Build(t, Network(w.o), "authz", Parse(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
-	w.says(`{"status":{"code":7}}`)
+	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","shadow_mode":true,"grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}}`))
+	w.setResponse(`{"status":{"code":7}}`)
 	c := New("GET", "/").Conn
 	f.Connect(c)
-	if d := c.Questions[0].Ask(t.Context()); d != nil {
+	if d := c.PendingChecks[0].Run(t.Context()); d != nil {
 		t.Errorf("a connection: %+v", d)
 	}
 
@@ -212,13 +212,13 @@ func TestShadowMode(t *testing.T) {
 		t.Error(got)
 	}
 	var counted strings.Builder
-	if err := w.o.Decisions.WritePrometheus(&counted); err != nil || strings.Count(counted.String(), "enforced") != 1 || !strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
+	if err := w.deps.Decisions.WritePrometheus(&counted); err != nil || strings.Count(counted.String(), "enforced") != 1 || !strings.Contains(counted.String(), `result="denied",enforcement="dry_run"`) {
 		t.Error(err, counted.String())
 	}
 }
 
 // A service over HTTP has said no as soon as the head of its answer is there, whatever becomes of the body: that is no failure of the service.
-func TestDenialWithoutItsBody(t *testing.T) {
+func TestHTTPDenialWithIncompleteBody(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("content-length", "3000000")
 		w.WriteHeader(http.StatusUnauthorized)
@@ -228,7 +228,7 @@ func TestDenialWithoutItsBody(t *testing.T) {
 	}))
 	defer server.Close()
 	stats := metrics.NewStats()
-	f := Build(t, HTTP(deps.Parts{Stats: stats, Clusters: clusters(t, to("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}), "authz", Parse(t, &authzv3.ExtAuthz{},
+	f := MustCompile(t, HTTP(deps.Deps{Stats: stats, Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"}},"failure_mode_allow":true}`))
 	for _, path := range []string{"/long", "/cut"} {
 		x := New("GET", path)
@@ -241,12 +241,12 @@ func TestDenialWithoutItsBody(t *testing.T) {
 }
 
 // What frames a message is the proxy's own affair, and nobody may take these headers away either.
-func TestFramingHeadersAreLeftOut(t *testing.T) {
-	w := newWorld(t)
-	w.says(`{"ok_response":{"headers":[{"header":{"key":"Content-Length","value":"0"}},{"header":{"key":"transfer-encoding","value":"chunked"}},{"header":{"key":"x-user","value":"joe"}}],
+func TestFramingHeaderMutationsAreIgnored(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"Content-Length","value":"0"}},{"header":{"key":"transfer-encoding","value":"chunked"}},{"header":{"key":"x-user","value":"joe"}}],
 		"headers_to_remove":["content-length","x-forged"]}}`)
 	x := New("POST", "/", "content-length: 5", "x-user: forged", "x-forged: 1")
-	if w.filter("grpc", "").Request(x) != filter.Continue {
+	if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
 		t.Fatalf("%+v", x.TakeReply())
 	}
 	var got []string
@@ -259,71 +259,71 @@ func TestFramingHeadersAreLeftOut(t *testing.T) {
 }
 
 // A client that leaves, or whose body cannot be read, gets no permission, with failure_mode_allow neither.
-func TestClientLeaves(t *testing.T) {
-	w := newWorld(t)
-	f := w.filter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
+func TestClientFailuresDoNotFailOpen(t *testing.T) {
+	w := newTestEnv(t)
+	f := w.grpcFilter("grpc", `,"failure_mode_allow":true,"with_request_body":{"max_request_bytes":10}`)
 	x := New("POST", "/")
-	LifeOf(x).Unreadable = errors.New("gone")
+	CallbacksOf(x).ReadErr = errors.New("gone")
 	if f.Request(x) != filter.Abandon || len(w.requests()) > 0 {
 		t.Error("a body that cannot be read")
 	}
 	x = New("POST", "/")
-	LifeOf(x).Body = make([]byte, 100)
+	CallbacksOf(x).Body = make([]byte, 100)
 	if f.Request(x) != filter.Stop || x.TakeReply().Status != http.StatusRequestEntityTooLarge || len(w.requests()) > 0 {
 		t.Error("a body that is too long")
 	}
 	hang := make(chan struct{})
-	w.s.mu.Lock()
-	w.s.hang = hang
-	w.s.mu.Unlock()
+	w.service.mu.Lock()
+	w.service.hang = hang
+	w.service.mu.Unlock()
 	x = New("GET", "/")
-	LifeOf(x).Leaves = hang
+	CallbacksOf(x).Abort = hang
 	if f.Request(x) != filter.Abandon {
 		t.Error("a client that left")
 	}
 }
 
 // A connection is asked about once for each policy; what the service says holds as long as the connection.
-func TestConnections(t *testing.T) {
-	w := newWorld(t)
-	f := Build(t, Network(w.o), "authz", Parse(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
+func TestConnectionIsCheckedOncePerPolicy(t *testing.T) {
+	w := newTestEnv(t)
+	f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"},
 		"filter_enabled_metadata":{"filter":"envoy.filters.network.rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}}`))
 	c := New("GET", "/").Conn
-	if f.Connect(c) != nil || len(c.Questions) != 0 {
+	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
 		t.Fatal("no policy concerns the connection, and yet there is a question")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[2]")
-	if f.Connect(c) != nil || len(c.Questions) != 1 {
-		t.Fatalf("%d questions", len(c.Questions))
+	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
+		t.Fatalf("%d questions", len(c.PendingChecks))
 	}
-	q := c.Questions[0]
-	w.says(`{"status":{"code":7}}`)
-	d := q.Ask(t.Context())
+	q := c.PendingChecks[0]
+	w.setResponse(`{"status":{"code":7}}`)
+	d := q.Run(t.Context())
 	if d == nil || d.CodeDetails != detailsDenied || d.Flag != telemetry.FlagUnauthorizedExternalService || d.Authz.Policy != "shop/ask" || d.Authz.Rule != "2" {
 		t.Errorf("%+v", d)
 	}
-	w.says(`bad`)
-	if d = q.Ask(t.Context()); d == nil || d.CodeDetails != detailsError {
+	w.setResponse(`bad`)
+	if d = q.Run(t.Context()); d == nil || d.CodeDetails != detailsError {
 		t.Errorf("%+v", d)
 	}
 	gone, leave := context.WithCancel(t.Context())
 	leave()
-	if q.Ask(gone) == nil {
+	if q.Run(gone) == nil {
 		t.Error("a client that has gone passes")
 	}
-	w.says(`{}`)
-	if d = q.Ask(t.Context()); d != nil {
+	w.setResponse(`{}`)
+	if d = q.Run(t.Context()); d != nil {
 		t.Errorf("%+v", d)
 	}
 	if p := w.requests()[0].GetAttributes().GetSource().GetPrincipal(); p != Principal {
 		t.Errorf("the service gets to know %q", p)
 	}
-	c.Questions, c.Answered = nil, []string{q.Key}
-	if f.Connect(c) != nil || len(c.Questions) != 0 {
+	c.PendingChecks, c.PassedChecks = nil, []string{q.Key}
+	if f.Connect(c) != nil || len(c.PendingChecks) != 0 {
 		t.Error("it is asked again")
 	}
 	c.Metadata.SetString("envoy.filters.network.rbac", "policy", "istio-ext-authz-opa-ns[shop]-policy[other]-rule[0]")
-	if f.Connect(c) != nil || len(c.Questions) != 1 {
+	if f.Connect(c) != nil || len(c.PendingChecks) != 1 {
 		t.Error("another policy is no other question")
 	}
 }

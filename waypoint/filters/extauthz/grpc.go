@@ -21,62 +21,62 @@ type grpcService struct {
 	timeout time.Duration // 0: none
 }
 
-const method = "/envoy.service.auth.v3.Authorization/Check"
+const checkMethod = "/envoy.service.auth.v3.Authorization/Check"
 
 func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 	s, err := rpc.NewService(c)
-	return &grpcService{s, xdsvalue.Duration(c.GetTimeout(), defaultTimeout)}, wrap("grpc_service", err)
+	return &grpcService{s, xdsvalue.Duration(c.GetTimeout(), defaultTimeout)}, wrapFieldError("grpc_service", err)
 }
 
-func (s *grpcService) name() string { return s.Cluster }
+func (s *grpcService) clusterName() string { return s.Cluster }
 
-func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *question) (*answer, error) {
+func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *checkInput) (*checkResult, error) {
 	r := &servicev3.CheckResponse{}
-	err := callout.Wait(x, s.timeout, func(ctx context.Context) error {
-		return s.Call(ctx, f.Clusters, method, f.check(x, q), r, x.Trace)
+	err := callout.Call(x, s.timeout, func(ctx context.Context) error {
+		return s.Call(ctx, f.Clusters, checkMethod, f.buildCheckRequest(x, q), r, x.InjectTrace)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return read(r), nil
+	return parseCheckResponse(r), nil
 }
 
 // read takes the answer apart. Only status code 0 lets the request pass; an answer without a status has it, as in Envoy.
-func read(r *servicev3.CheckResponse) *answer {
-	a := &answer{metadata: cmp.Or(r.GetOkResponse().GetDynamicMetadata(), r.GetDynamicMetadata())}
+func parseCheckResponse(r *servicev3.CheckResponse) *checkResult {
+	a := &checkResult{metadata: cmp.Or(r.GetOkResponse().GetDynamicMetadata(), r.GetDynamicMetadata())}
 	switch {
 	case r.GetStatus().GetCode() == 0:
 		ok := r.GetOkResponse()
-		a.outcome = allowed
+		a.outcome = outcomeAllowed
 		var known bool
-		a.request = requestHeaders(ok.GetHeaders())
-		a.response, known = responseHeaders(ok.GetResponseHeadersToAdd())
-		a.unknownAction = !known
-		a.remove, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(), ok.GetQueryParametersToRemove()
+		a.requestHeaders = parseRequestHeaders(ok.GetHeaders())
+		a.responseHeaders, known = parseResponseHeaders(ok.GetResponseHeadersToAdd())
+		a.hasUnknownAction = !known
+		a.removeHeaders, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(), ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
-		a.outcome, a.why = failed, "it returned an error response"
-		a.status, a.body, a.reply = int(e.GetStatus().GetCode()), e.GetBody(), replyHeaders(e.GetHeaders())
+		a.outcome, a.errorReason = outcomeError, "it returned an error response"
+		a.status, a.body, a.replyMutations = int(e.GetStatus().GetCode()), e.GetBody(), parseReplyHeaders(e.GetHeaders())
 	default:
 		d := r.GetDeniedResponse()
-		a.outcome = denied
-		a.status, a.body, a.reply = int(d.GetStatus().GetCode()), d.GetBody(), replyHeaders(d.GetHeaders())
+		a.outcome = outcomeDenied
+		a.status, a.body, a.replyMutations = int(d.GetStatus().GetCode()), d.GetBody(), parseReplyHeaders(d.GetHeaders())
 	}
 	return a
 }
 
 // requestHeaders reads what the request gets. As in Envoy 1.40 append_action is not looked at: without the older append a header is set.
-func requestHeaders(list []*corev3.HeaderValueOption) (out []mutation) {
+func parseRequestHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		m := newMutation(o, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
-		m.join = o.GetAppend().GetValue()
+		m.joinExisting = o.GetAppend().GetValue()
 		out = append(out, m)
 	}
 	return out
 }
 
 // replyHeaders reads what an answer to the client gets. Envoy leaves out what is to be appended: there is nothing yet.
-func replyHeaders(list []*corev3.HeaderValueOption) (out []mutation) {
+func parseReplyHeaders(list []*corev3.HeaderValueOption) (out []headerMutation) {
 	for _, o := range list {
 		if !o.GetAppend().GetValue() {
 			out = append(out, newMutation(o, corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD))
@@ -86,7 +86,7 @@ func replyHeaders(list []*corev3.HeaderValueOption) (out []mutation) {
 }
 
 // responseHeaders reads what the endpoint's answer gets; known: there is no append_action among them that makes no sense.
-func responseHeaders(list []*corev3.HeaderValueOption) (out []mutation, known bool) {
+func parseResponseHeaders(list []*corev3.HeaderValueOption) (out []headerMutation, known bool) {
 	known = true
 	for _, o := range list {
 		action := o.GetAppendAction()
@@ -104,6 +104,6 @@ func responseHeaders(list []*corev3.HeaderValueOption) (out []mutation, known bo
 	return out, known
 }
 
-func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) mutation {
-	return mutation{name: strings.ToLower(o.GetHeader().GetKey()), value: callout.Text(o.GetHeader()), action: action}
+func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) headerMutation {
+	return headerMutation{name: strings.ToLower(o.GetHeader().GetKey()), value: callout.HeaderValue(o.GetHeader()), action: action}
 }

@@ -22,23 +22,25 @@ import (
 // It calls the service after all other filters have allowed the connection, and
 // before the upstream connection is opened. Envoy calls it at the client's first
 // byte. A push never causes a call for an open TCP session.
-func Network(parts deps.Parts) filter.Compiler[filter.Network] {
+func Network(parts deps.Deps) filter.Compiler[filter.Network] {
 	o := parts.WithDefaults()
-	return filter.Of(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })
+	return filter.NewCompiler(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) {
+		return newNetworkFilter(name, c, o)
+	})
 }
 
 type networkFilter struct {
-	*common
-	service *grpcService
-	prefix  string
+	*baseFilter
+	service    *grpcService
+	statPrefix string
 }
 
-func newNetwork(name filter.Named, c *networkv3.ExtAuthz, o *deps.Parts) (_ filter.Network, err error) {
+func newNetworkFilter(name filter.Named, c *networkv3.ExtAuthz, o *deps.Deps) (_ filter.Network, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
-	f := &networkFilter{prefix: "ext_authz." + c.GetStatPrefix() + "."}
-	if f.common, err = newCommon(name, c, o); err != nil {
+	f := &networkFilter{statPrefix: "ext_authz." + c.GetStatPrefix() + "."}
+	if f.baseFilter, err = newBaseFilter(name, c, o); err != nil {
 		return nil, err
 	}
 	f.service, err = newGRPCService(c.GetGrpcService())
@@ -48,63 +50,63 @@ func newNetwork(name filter.Named, c *networkv3.ExtAuthz, o *deps.Parts) (_ filt
 // ReadsServerName implements [filter.ServerNameReader]: the service is told.
 func (f *networkFilter) ReadsServerName() bool { return true }
 
-func (f *networkFilter) inc(what string) { f.Stats.EnvoyCounter(f.prefix + what).Inc() }
+func (f *networkFilter) incCounter(name string) { f.Stats.EnvoyCounter(f.statPrefix + name).Inc() }
 
 // Connect leaves the question, unless it has been answered.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.when != nil && !f.when.Match(c.Metadata.Get) {
-		f.inc("disabled")
+	if f.enabledMatcher != nil && !f.enabledMatcher.Match(c.Metadata.Get) {
+		f.incCounter("disabled")
 		return nil
 	}
-	policy := f.policy(&c.Metadata)
+	policy := f.matchedPolicy(&c.Metadata)
 	// Another policy, or another service, is another question.
 	key := f.service.Cluster + " " + policy
-	if slices.Contains(c.Answered, key) {
+	if slices.Contains(c.PassedChecks, key) {
 		return nil
 	}
-	q := &servicev3.CheckRequest{Attributes: f.describe(c, c.State.Get, &c.Metadata)}
-	q.Attributes.Destination.Service = callout.Clean(c.RequestedServerName)
-	who := &filter.Conn{Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone()} // for the log
-	c.Questions = append(c.Questions, filter.Question{Key: key, Ask: func(ctx context.Context) *filter.Denial { return f.ask(ctx, q, who, policy) }})
+	q := &servicev3.CheckRequest{Attributes: f.attributeContext(c, c.State.Get, &c.Metadata)}
+	q.Attributes.Destination.Service = callout.SanitizeUTF8(c.RequestedServerName)
+	logConn := &filter.Conn{Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone()} // for the log
+	c.PendingChecks = append(c.PendingChecks, filter.DeferredCheck{Key: key, Run: func(ctx context.Context) *filter.Denial { return f.authorize(ctx, q, logConn, policy) }})
 	return nil
 }
 
-func (f *networkFilter) ask(ctx context.Context, q *servicev3.CheckRequest, who *filter.Conn, policy string) *filter.Denial {
-	f.inc("total")
+func (f *networkFilter) authorize(ctx context.Context, q *servicev3.CheckRequest, logConn *filter.Conn, policy string) *filter.Denial {
+	f.incCounter("total")
 	a := &servicev3.CheckResponse{}
-	err := callout.Within(ctx, f.service.timeout, func(ctx context.Context) error { return f.service.Call(ctx, f.Clusters, method, q, a, nil) })
+	err := callout.CallWithTimeout(ctx, f.service.timeout, func(ctx context.Context) error { return f.service.Call(ctx, f.Clusters, checkMethod, q, a, nil) })
 	if errors.Is(err, context.Canceled) {
 		return &filter.Denial{} // the client has gone
 	}
-	f.note(f.service.Cluster, err)
-	details, why, said, cause := "", "", "", failures.Unknown
+	f.recordCallResult(f.service.Cluster, err)
+	details, reason, errText, cause := "", "", "", failures.Unknown
 	switch {
 	case err == nil && a.GetStatus().GetCode() == 0:
-		f.inc("ok")
+		f.incCounter("ok")
 	case err == nil && a.GetErrorResponse() == nil:
-		f.inc("denied")
-		details, why = detailsDenied, "denied by the authorization service"
+		f.incCounter("denied")
+		details, reason = detailsDenied, "denied by the authorization service"
 	default:
-		f.inc("error")
+		f.incCounter("error")
 		if f.failOpen {
-			f.inc("failure_mode_allowed")
+			f.incCounter("failure_mode_allowed")
 			break
 		}
-		details, why, cause = detailsError, "the authorization service failed", failures.AuthorizationService
+		details, reason, cause = detailsError, "the authorization service failed", failures.AuthorizationService
 		if err != nil {
-			said = err.Error()
-			why += ": " + said
+			errText = err.Error()
+			reason += ": " + errText
 		}
 	}
-	r := f.verdict(policy, details == "", f.shadow)
+	r := f.decisionFor(policy, details == "", f.shadow)
 	if details == "" {
-		f.Denials.TellConn(who, r, "")
+		f.Denials.RecordConn(logConn, r, "")
 		return nil
 	}
-	f.Denials.TellConn(who, r, r.Reason()+": "+why)
+	f.Denials.RecordConn(logConn, r, r.Reason()+": "+reason)
 	if f.shadow {
 		return nil
 	}
-	f.inc("cx_closed")
-	return &filter.Denial{CodeDetails: details, Flag: telemetry.FlagUnauthorizedExternalService, Authz: who.Authz, Cause: cause, Why: said}
+	f.incCounter("cx_closed")
+	return &filter.Denial{CodeDetails: details, Flag: telemetry.FlagUnauthorizedExternalService, Authz: logConn.Authz, Cause: cause, Reason: errText}
 }

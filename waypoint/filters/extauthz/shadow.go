@@ -21,26 +21,26 @@ type shadowHeader struct {
 }
 
 // foresee lets a request pass that would not without shadow_mode, and tells. What failure_mode_allow would have done does not matter.
-func (f *httpFilter) foresee(x *filter.Exchange, a *answer, to string) filter.Action {
-	if a.outcome == failed {
-		f.count.inc("error", to)
-		f.count.inc("shadow_error", "")
-		f.tell(x, false, whyFailed+a.why)
-		f.leave(x, shadowDecision{Result: "ERROR", Status: statusOr(a.status, f.errorStatus)})
+func (f *httpFilter) recordShadowResult(x *filter.Exchange, a *checkResult, routeCluster string) filter.Action {
+	if a.outcome == outcomeError {
+		f.counters.inc("error", routeCluster)
+		f.counters.inc("shadow_error", "")
+		f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
+		f.storeShadowDecision(x, shadowDecision{Result: "ERROR", Status: statusOr(a.status, f.errorStatus)})
 		return filter.Continue
 	}
-	f.count.inc("denied", to)
-	f.count.inc("shadow_denied", "")
+	f.counters.inc("denied", routeCluster)
+	f.counters.inc("shadow_denied", "")
 	d := shadowDecision{Result: "DENIED", Status: statusOr(a.status, http.StatusForbidden)}
-	for i := range a.reply {
-		d.Headers = append(d.Headers, shadowHeader{a.reply[i].name, callout.Clean(a.reply[i].value)})
+	for i := range a.replyMutations {
+		d.Headers = append(d.Headers, shadowHeader{a.replyMutations[i].name, callout.SanitizeUTF8(a.replyMutations[i].value)})
 	}
-	f.tell(x, false, whyDenied(d.Status))
-	f.leave(x, d)
+	f.recordDecision(x, false, deniedReason(d.Status))
+	f.storeShadowDecision(x, d)
 	return filter.Continue
 }
 
-func (f *httpFilter) leave(x *filter.Exchange, d shadowDecision) {
+func (f *httpFilter) storeShadowDecision(x *filter.Exchange, d shadowDecision) {
 	text, _ := json.Marshal(d) // text and numbers: it does not fail
 	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
 }

@@ -13,9 +13,9 @@ import (
 type requestContext struct {
 	call *call
 
-	mu   sync.Mutex
-	done chan struct{} // nil: nobody has asked
-	over bool
+	mu       sync.Mutex
+	done     chan struct{} // nil: nobody has asked
+	canceled bool
 }
 
 var _ context.Context = (*requestContext)(nil)
@@ -29,7 +29,7 @@ func (c *requestContext) Done() <-chan struct{} {
 	defer c.mu.Unlock()
 	if c.done == nil {
 		c.done = make(chan struct{})
-		if c.over {
+		if c.canceled {
 			close(c.done)
 		}
 	}
@@ -40,7 +40,7 @@ func (c *requestContext) Done() <-chan struct{} {
 func (c *requestContext) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.over {
+	if c.canceled {
 		return context.Canceled
 	}
 	return nil
@@ -54,7 +54,7 @@ func (c *requestContext) Value(key any) any {
 	case callKey{}:
 		return c.call
 	case extend.ContextKey{}:
-		return &c.call.seen
+		return &c.call.extendRequest
 	}
 	return nil
 }
@@ -62,8 +62,8 @@ func (c *requestContext) Value(key any) any {
 func (c *requestContext) cancel() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.over {
-		c.over = true
+	if !c.canceled {
+		c.canceled = true
 		if c.done != nil {
 			close(c.done)
 		}

@@ -35,16 +35,16 @@ import (
 // can find f through it. f must come from [New] and must not be in use yet.
 func Retain(f filter.HTTP, owner any) { f.(interface{ retain(any) }).retain(owner) }
 
-func (p *plugin) retain(owner any) { p.owner = owner }
+func (p *baseFilter) retain(owner any) { p.owner = owner }
 
 // New creates a filter from an extension and its JSON configuration. called is
 // the extension's name in logs. New returns an error if the extension panics.
-func New(name, called string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
-	base := plugin{Named: filter.Named(name), called: called, log: log.With("extension", called)}
+func New(name, displayName string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
+	base := baseFilter{Named: filter.Named(name), displayName: displayName, log: log.With("extension", displayName)}
 	defer func() {
 		if v := recover(); v != nil {
 			base.log.Error("extension panicked on its configuration", "panic", v, "stack", string(debug.Stack()))
-			err = fmt.Errorf("extension %s panicked on its configuration: %v", called, v)
+			err = fmt.Errorf("extension %s panicked on its configuration: %v", displayName, v)
 		}
 	}()
 	in, err := e.New(config)
@@ -53,161 +53,161 @@ func New(name, called string, e extend.Extension, config []byte, log *slog.Logge
 	}
 	switch {
 	case in.Middleware != nil:
-		m := &middleware{plugin: base, routines: make(routines, maxResting)}
-		runtime.AddCleanup(m, routines.end, m.routines)
+		m := &middleware{baseFilter: base, coroutinePool: make(coroutinePool, maxIdleCoroutines)}
+		runtime.AddCleanup(m, coroutinePool.stopAll, m.coroutinePool)
 		if m.handler = in.Middleware(http.HandlerFunc(m.next)); m.handler == nil {
-			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", called)
+			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", displayName)
 		}
 		return m, nil
 	case in.Hooks.Response != nil:
-		return &both{hooks{plugin: base, Hooks: in.Hooks}}, nil
+		return &responseHookFilter{hookFilter{baseFilter: base, Hooks: in.Hooks}}, nil
 	}
-	return &hooks{plugin: base, Hooks: in.Hooks}, nil
+	return &hookFilter{baseFilter: base, Hooks: in.Hooks}, nil
 }
 
-type plugin struct {
+type baseFilter struct {
 	filter.Named
-	called string
-	log    *slog.Logger
-	owner  any // see Retain
+	displayName string
+	log         *slog.Logger
+	owner       any // see Retain
 }
 
 // seen is a request as the extension sees it.
-func (p *plugin) seen(x *filter.Exchange) *extend.Request {
-	both := &struct { // in one piece of memory
+func (p *baseFilter) newRequest(x *filter.Exchange) *extend.Request {
+	combined := &struct { // in one piece of memory
 		extend.Request
-		exchange
-	}{exchange: exchange{head{x.Request}, x, p}}
-	both.Request.Exchange = &both.exchange
-	return &both.Request
+		exchangeView
+	}{exchangeView: exchangeView{headerView{x.Request}, x, p}}
+	combined.Request.Exchange = &combined.exchangeView
+	return &combined.Request
 }
 
 // A view is the memory of an [extend.Request]. A hook may use it only during its
 // call, so it is pooled.
-type view struct {
+type requestView struct {
 	extend.Request
-	exchange exchange
+	exchange exchangeView
 }
 
-var views = sync.Pool{New: func() any { return new(view) }}
+var requestViewPool = sync.Pool{New: func() any { return new(requestView) }}
 
 // mishap is a panic.
-type mishap struct {
+type recoveredPanic struct {
 	value any
 	stack []byte
 }
 
 // aborted tells whether it is net/http's way to end a request without an answer.
-func (m *mishap) aborted() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // the very value
+func (m *recoveredPanic) isAbort() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // the very value
 
-func (p *plugin) logPanic(m *mishap) {
+func (p *baseFilter) logPanic(m *recoveredPanic) {
 	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
 // panicked is the answer to a request at which the extension has panicked.
-func (p *plugin) panicked() filter.Reply {
-	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Why: "extension " + p.called + " panicked"}
+func (p *baseFilter) panicReply() filter.Reply {
+	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Reason: "extension " + p.displayName + " panicked"}
 }
 
 // hooks is an extension that sees heads only.
-type hooks struct {
-	plugin
+type hookFilter struct {
+	baseFilter
 	extend.Hooks
 }
 
 // guard is deferred, and answers the request if the hook has panicked.
-func (h *hooks) guard(x *filter.Exchange, a *filter.Action) {
+func (h *hookFilter) recoverToReply(x *filter.Exchange, a *filter.Action) {
 	if v := recover(); v != nil {
-		h.logPanic(&mishap{v, debug.Stack()})
-		*a = x.Reply(h.panicked())
+		h.logPanic(&recoveredPanic{v, debug.Stack()})
+		*a = x.Reply(h.panicReply())
 	}
 }
 
-func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
+func (h *hookFilter) Request(x *filter.Exchange) (a filter.Action) {
 	if h.Hooks.Request == nil {
 		return filter.Continue
 	}
-	defer h.guard(x, &a)
-	view := views.Get().(*view)
-	view.Request.Exchange, view.exchange = &view.exchange, exchange{head{x.Request}, x, &h.plugin}
+	defer h.recoverToReply(x, &a)
+	view := requestViewPool.Get().(*requestView)
+	view.Request.Exchange, view.exchange = &view.exchange, exchangeView{headerView{x.Request}, x, &h.baseFilter}
 	r := h.Hooks.Request(&view.Request)
-	view.exchange = exchange{}
-	views.Put(view)
+	view.exchange = exchangeView{}
+	requestViewPool.Put(view)
 	if r == nil {
 		return filter.Continue
 	}
-	out := filter.Reply{Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Why: r.Why, Cause: failures.ConfiguredAnswer}
+	out := filter.Reply{Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Reason: r.Why, Cause: failures.ConfiguredAnswer}
 	if out.Status < http.StatusOK || out.Status > 599 {
 		out.Status = http.StatusForbidden
 	}
 	if r.Why == "" {
-		out.Details, out.Why = h.called, "extension "+h.called+" sent the response"
+		out.Details, out.Reason = h.displayName, "extension "+h.displayName+" sent the response"
 	}
 	if r.RateLimited {
 		out.Details, out.Cause, out.Flag = "rate_limited", failures.RateLimited, telemetry.FlagRateLimited
-		out.GRPC = telemetry.GRPC(uint32(codes.ResourceExhausted))
+		out.GRPCStatus = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
-	out.Headers = lines(r.Header)
+	out.Headers = flattenHeaders(r.Header)
 	return x.Reply(out)
 }
 
 // both is one that sees answers, too.
-type both struct{ hooks }
+type responseHookFilter struct{ hookFilter }
 
-func (h *both) Response(x *filter.Exchange) {
-	defer h.guard(x, new(filter.Action))
-	r := &extend.Response{Message: head{x.Response}, Status: x.Response.Status}
-	h.Hooks.Response(h.seen(x), r)
+func (h *responseHookFilter) Response(x *filter.Exchange) {
+	defer h.recoverToReply(x, new(filter.Action))
+	r := &extend.Response{Message: headerView{x.Response}, Status: x.Response.Status}
+	h.Hooks.Response(h.newRequest(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
 		x.Response.Status = r.Status
 	}
 }
 
 // head is a head as extensions see it.
-type head struct{ h *message.Head }
+type headerView struct{ h *message.Head }
 
-func (m head) Header(name string) string {
+func (m headerView) Header(name string) string {
 	v, _ := m.h.Fields.Joined(strings.ToLower(name))
 	return v
 }
 
-func (m head) SetHeader(name, value string) {
-	if name = strings.ToLower(name); callout.Sendable(name, value) {
+func (m headerView) SetHeader(name, value string) {
+	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
 		m.h.Fields.SetName(name, value)
 	}
 }
 
-func (m head) AddHeader(name, value string) {
-	if name = strings.ToLower(name); callout.Sendable(name, value) {
+func (m headerView) AddHeader(name, value string) {
+	if name = strings.ToLower(name); callout.CanSendHeader(name, value) {
 		m.h.Fields.Append(name, value)
 	}
 }
 
-func (m head) DelHeader(name string) {
-	if name = strings.ToLower(name); callout.Sendable(name, "") {
+func (m headerView) DelHeader(name string) {
+	if name = strings.ToLower(name); callout.CanSendHeader(name, "") {
 		m.h.Fields.DelName(name)
 	}
 }
 
 // exchange is a request as extensions see it.
-type exchange struct {
-	head
+type exchangeView struct {
+	headerView
 	x *filter.Exchange
-	p *plugin
+	p *baseFilter
 }
 
 // Unwrap returns the proxy's own view of a request. It is for built-in extensions.
-func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchange).x }
+func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchangeView).x }
 
-func (e *exchange) Method() string       { return e.h.Method }
-func (e *exchange) Path() string         { return e.h.Path }
-func (e *exchange) Host() string         { return e.h.Authority }
-func (e *exchange) SetPath(path string)  { callout.SetPseudo(e.h, ":path", path) }
-func (e *exchange) SetHost(host string)  { callout.SetPseudo(e.h, ":authority", host) }
-func (e *exchange) Reroute()             { e.x.ClearRoute() }
-func (e *exchange) Logger() *slog.Logger { return e.p.log }
+func (e *exchangeView) Method() string       { return e.h.Method }
+func (e *exchangeView) Path() string         { return e.h.Path }
+func (e *exchangeView) Host() string         { return e.h.Authority }
+func (e *exchangeView) SetPath(path string)  { callout.SetPseudoHeader(e.h, ":path", path) }
+func (e *exchangeView) SetHost(host string)  { callout.SetPseudoHeader(e.h, ":authority", host) }
+func (e *exchangeView) Reroute()             { e.x.ClearRoute() }
+func (e *exchangeView) Logger() *slog.Logger { return e.p.log }
 
-func (e *exchange) Route() string {
+func (e *exchangeView) Route() string {
 	r, _ := e.x.Route()
 	if to, ok := r.(*route.Route); ok && to != nil {
 		return to.Name
@@ -215,7 +215,7 @@ func (e *exchange) Route() string {
 	return ""
 }
 
-func (e *exchange) Client() extend.Workload {
+func (e *exchangeView) Client() extend.Workload {
 	w := extend.Workload{Identity: e.x.Record.PeerPrincipal, Address: e.x.Record.DownstreamRemote.Addr().String()}
 	if p := e.x.Conn.Peer; p != nil {
 		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version

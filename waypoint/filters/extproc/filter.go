@@ -51,76 +51,76 @@ import (
 
 // Envoy's defaults: how long the service may take for an answer, and for the end of its stream when it only listens.
 const (
-	defaultTimeout  = 200 * time.Millisecond
-	defaultDeferred = 5 * time.Second
+	defaultMessageTimeout       = 200 * time.Millisecond
+	defaultDeferredCloseTimeout = 5 * time.Second
 )
 
 // HTTP returns the compiler.
-func HTTP(parts deps.Parts) filter.Compiler[filter.HTTP] {
+func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
 	if o.Routes.Format.CEL == nil { // attributes are compiled in an environment that knows no node
 		o.Routes.Format.CEL = cel.NewEnv(nil)
 	}
-	out := filter.Counting(func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
-	return filter.WithRoutes(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
+	return filter.WithPerRoute(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // settings are what a route may overrule.
 type settings struct {
 	service  *rpc.Service // nil: it is asked over HTTP
-	mode     mode
+	mode     processingMode
 	failOpen bool
 
-	tell, take []string         // namespaces of dynamic metadata that the service gets, and that it may write
-	attributes [2]attributes    // by side
-	overHTTP   *rpc.HTTPService // nil: over gRPC
+	forwardNamespaces, receiveNamespaces []string         // namespaces of dynamic metadata that the service gets, and that it may write
+	attributes                           [2]attributeSet  // by side
+	httpService                          *rpc.HTTPService // nil: over gRPC
 }
 
 type httpFilter struct {
-	*deps.Parts
+	*deps.Deps
 	settings
 	filter.Named
-	filter.Noted
+	filter.NoteList
 
-	timeout, longest time.Duration // message_timeout, max_message_timeout
-	deferred         time.Duration // deferred_close_timeout
-	errorStatus      int
-	early            bool // send_body_without_waiting_for_header_response
-	observes         bool
-	noReplies        bool // disable_immediate_response
-	keepLength       bool // allow_content_length_header
-	rerouting        extprocv3.ExternalProcessor_RouteCacheAction
-	overrides        bool // allow_mode_override
-	allowed          []mode
+	timeout, maxTimeout      time.Duration // message_timeout, max_message_timeout
+	deferredCloseTimeout     time.Duration // deferred_close_timeout
+	errorStatus              int
+	sendBodyEarly            bool // send_body_without_waiting_for_header_response
+	observeOnly              bool
+	disableImmediateResponse bool // disable_immediate_response
+	allowContentLength       bool // allow_content_length_header
+	routeCacheAction         extprocv3.ExternalProcessor_RouteCacheAction
+	allowModeOverride        bool // allow_mode_override
+	allowedModes             []processingMode
 
-	rules           *callout.Rules
-	shown, withheld route.Names // forward_rules
+	mutationRules                     *callout.MutationRules
+	allowedHeaders, disallowedHeaders route.NameMatcher // forward_rules
 
-	count func(what string)
+	incCounter func(counter string)
 }
 
-func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Parts) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *deps.Deps) (*httpFilter, error) {
 	f := &httpFilter{
-		Parts: o, Named: name, longest: c.GetMaxMessageTimeout().AsDuration(),
-		errorStatus: http.StatusInternalServerError, early: c.GetSendBodyWithoutWaitingForHeaderResponse(), observes: c.GetObservabilityMode(),
-		noReplies: c.GetDisableImmediateResponse(), keepLength: c.GetAllowContentLengthHeader(), overrides: c.GetAllowModeOverride(),
-		rerouting: c.GetRouteCacheAction(),
-		timeout:   xdsvalue.Duration(c.GetMessageTimeout(), defaultTimeout), deferred: xdsvalue.Duration(c.GetDeferredCloseTimeout(), defaultDeferred),
+		Deps: o, Named: name, maxTimeout: c.GetMaxMessageTimeout().AsDuration(),
+		errorStatus: http.StatusInternalServerError, sendBodyEarly: c.GetSendBodyWithoutWaitingForHeaderResponse(), observeOnly: c.GetObservabilityMode(),
+		disableImmediateResponse: c.GetDisableImmediateResponse(), allowContentLength: c.GetAllowContentLengthHeader(), allowModeOverride: c.GetAllowModeOverride(),
+		routeCacheAction: c.GetRouteCacheAction(),
+		timeout:          xdsvalue.Duration(c.GetMessageTimeout(), defaultMessageTimeout), deferredCloseTimeout: xdsvalue.Duration(c.GetDeferredCloseTimeout(), defaultDeferredCloseTimeout),
 		settings: settings{
-			failOpen: c.GetFailureModeAllow(), tell: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
-			take: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
+			failOpen: c.GetFailureModeAllow(), forwardNamespaces: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
+			receiveNamespaces: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
 		},
 	}
 	if s := int(c.GetStatusOnError().GetCode()); s >= http.StatusBadRequest && s <= 599 {
 		f.errorStatus = s
 	}
 	if c.GetDisableClearRouteCache() {
-		if f.rerouting != extprocv3.ExternalProcessor_DEFAULT {
+		if f.routeCacheAction != extprocv3.ExternalProcessor_DEFAULT {
 			return nil, errors.New("disable_clear_route_cache and route_cache_action may not both be set")
 		}
-		f.rerouting = extprocv3.ExternalProcessor_RETAIN
+		f.routeCacheAction = extprocv3.ExternalProcessor_RETAIN
 	}
 	if c.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("processing_request_modifier: not supported; the external processor would receive different input")
@@ -128,7 +128,7 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 	if err := f.compileService(c); err != nil {
 		return nil, err
 	}
-	return f, f.compileRest(base, c)
+	return f, f.compileRulesAndStats(base, c)
 }
 
 func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) {
@@ -138,85 +138,85 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 	case c.GetGrpcService() != nil:
 		f.service, err = rpc.NewService(c.GetGrpcService())
 	case c.GetHttpService() != nil:
-		f.overHTTP, err = rpc.NewHTTPService(c.GetHttpService().GetHttpService())
+		f.httpService, err = rpc.NewHTTPService(c.GetHttpService().GetHttpService())
 	default:
 		err = errors.New("grpc_service or http_service is required")
 	}
 	if err != nil {
 		return err
 	}
-	if f.mode, err = newMode(c.GetProcessingMode()); err != nil {
+	if f.mode, err = newProcessingMode(c.GetProcessingMode()); err != nil {
 		return fmt.Errorf("processing_mode.%w", err)
 	}
-	if f.overHTTP != nil && !f.mode.headsOnly() {
+	if f.httpService != nil && !f.mode.sendsOnlyHeaders() {
 		return errors.New("http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
 	}
-	if f.observes && (f.mode[ofRequest].duplex() || f.mode[ofAnswer].duplex()) {
+	if f.observeOnly && (f.mode[dirRequest].isDuplex() || f.mode[dirResponse].isDuplex()) {
 		return errors.New("observability_mode: cannot be combined with FULL_DUPLEX_STREAMED")
 	}
 	for _, m := range c.GetAllowedOverrideModes() {
-		allowed, err := newMode(m)
+		allowed, err := newProcessingMode(m)
 		if err != nil {
 			return fmt.Errorf("allowed_override_modes.%w", err)
 		}
-		f.allowed = append(f.allowed, allowed)
+		f.allowedModes = append(f.allowedModes, allowed)
 	}
 	return nil
 }
 
-func (f *httpFilter) compileRest(base string, c *extprocv3.ExternalProcessor) (err error) {
-	if f.rules, err = callout.NewRules(cmp.Or(c.GetMutationRules(), &rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
+func (f *httpFilter) compileRulesAndStats(base string, c *extprocv3.ExternalProcessor) (err error) {
+	if f.mutationRules, err = callout.NewMutationRules(cmp.Or(c.GetMutationRules(), &rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
 		return fmt.Errorf("mutation_rules.%w", err)
 	}
 	forward := c.GetForwardRules()
-	if f.shown, err = route.CompileNames(forward.GetAllowedHeaders()); err != nil {
+	if f.allowedHeaders, err = route.CompileNameMatcher(forward.GetAllowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.allowed_headers.%w", err)
 	}
-	if f.withheld, err = route.CompileNames(forward.GetDisallowedHeaders()); err != nil {
+	if f.disallowedHeaders, err = route.CompileNameMatcher(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.Noted, err = newAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
+	if f.attributes, f.NoteList, err = compileAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
 		return err
 	}
 	base += "ext_proc."
 	if c.GetStatPrefix() != "" {
 		base += c.GetStatPrefix() + "."
 	}
-	f.count = func(what string) { f.Stats.EnvoyCounter(base + what).Inc() }
+	f.incCounter = func(counter string) { f.Stats.EnvoyCounter(base + counter).Inc() }
 	return nil
 }
 
 // perRoute is an ExtProcPerRoute.
 type perRoute struct {
-	over     *extprocv3.ExtProcOverrides
-	disabled bool
-	initial  []string
+	overrides       *extprocv3.ExtProcOverrides
+	disabled        bool
+	initialMetadata []string
 	// compiled are those of the overrides that cannot be used as they are.
 	compiled settings
 }
 
-func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Parts) (_ any, err error) {
-	r := &perRoute{over: c.GetOverrides(), disabled: c.GetDisabled()}
-	if r.over.GetProcessingRequestModifier() != nil {
+func compileRoute(c *extprocv3.ExtProcPerRoute, o *deps.Deps) (_ any, err error) {
+	r := &perRoute{overrides: c.GetOverrides(), disabled: c.GetDisabled()}
+	if r.overrides.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would receive different input")
 	}
-	if r.compiled.mode, err = newMode(r.over.GetProcessingMode()); err != nil {
+	if r.compiled.mode, err = newProcessingMode(r.overrides.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
 	}
-	if s := r.over.GetGrpcService(); s != nil {
+	if s := r.overrides.GetGrpcService(); s != nil {
 		if r.compiled.service, err = rpc.NewService(s); err != nil {
 			return nil, fmt.Errorf("overrides.grpc_service.%w", err)
 		}
 	}
-	for _, h := range r.over.GetGrpcInitialMetadata() {
-		r.initial = append(r.initial, strings.ToLower(h.GetKey()), callout.Text(h)) // HTTP/2 has no capitals in names
+	for _, h := range r.overrides.GetGrpcInitialMetadata() {
+		r.initialMetadata = append(r.initialMetadata, strings.ToLower(h.GetKey()), callout.HeaderValue(h)) // HTTP/2 has no capitals in names
 	}
-	r.compiled.attributes, _, err = newAttributes(o.Routes.Format.CEL, r.over.GetRequestAttributes(), r.over.GetResponseAttributes())
+	r.compiled.attributes, _, err = compileAttributes(o.Routes.Format.CEL, r.overrides.GetRequestAttributes(), r.overrides.GetResponseAttributes())
 	return r, err
 }
 
 // of returns what holds for a request; nil: its route has switched the filter off.
-func (f *httpFilter) of(x *filter.Exchange) *settings {
+func (f *httpFilter) settingsFor(x *filter.Exchange) *settings {
 	nearest, ok := x.PerRoute(f.Name()).(*perRoute)
 	switch {
 	case !ok:
@@ -226,35 +226,35 @@ func (f *httpFilter) of(x *filter.Exchange) *settings {
 	}
 	s := f.settings
 	var initial [][]string
-	for _, c := range route.ConfigsOf(x, f.Name()) { // as in Envoy, a route overrules only what it names of what its virtual host says
+	for _, c := range route.FilterConfigs(x, f.Name()) { // as in Envoy, a route overrules only what it names of what its virtual host says
 		switch r, ok := c.(*perRoute); {
 		case !ok:
 		case r.disabled:
 			s, initial = f.settings, nil
 		default:
-			r.overrule(&s)
-			initial = append(initial, r.initial)
+			r.applyTo(&s)
+			initial = append(initial, r.initialMetadata)
 		}
 	}
 	for _, metadata := range initial {
 		if len(metadata) > 0 && s.service != nil {
-			s.service = s.service.With(metadata)
+			s.service = s.service.WithMetadata(metadata)
 		}
 	}
 	return &s
 }
 
-func (r *perRoute) overrule(s *settings) {
-	if r.over.GetProcessingMode() != nil {
+func (r *perRoute) applyTo(s *settings) {
+	if r.overrides.GetProcessingMode() != nil {
 		s.mode = r.compiled.mode
 	}
 	s.service = cmp.Or(r.compiled.service, s.service)
-	s.failOpen = xdsvalue.Or(r.over.GetFailureModeAllow(), s.failOpen)
-	if n := r.over.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
-		s.tell = n.GetUntyped()
+	s.failOpen = xdsvalue.Or(r.overrides.GetFailureModeAllow(), s.failOpen)
+	if n := r.overrides.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
+		s.forwardNamespaces = n.GetUntyped()
 	}
-	if n := r.over.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
-		s.take = n.GetUntyped()
+	if n := r.overrides.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
+		s.receiveNamespaces = n.GetUntyped()
 	}
 	for k, a := range r.compiled.attributes {
 		if len(a) > 0 {
@@ -265,36 +265,36 @@ func (r *perRoute) overrule(s *settings) {
 
 // Request shows the service the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := f.of(x)
-	if s == nil || s.mode.nothing() {
+	s := f.settingsFor(x)
+	if s == nil || s.mode.sendsNothing() {
 		return filter.Continue
 	}
-	c := f.begin(s, x)
-	action := c.look(ofRequest, x.Request)
-	if action == filter.Continue && !c.done() {
-		f.Services.Note("the external processor", c.target(), false, nil)
+	c := f.startSession(s, x)
+	action := c.processMessage(dirRequest, x.Request)
+	if action == filter.Continue && !c.isStopped() {
+		f.Services.RecordCall("the external processor", c.clusterName(), false, nil)
 	}
 	return action
 }
 
-func (f *httpFilter) begin(s *settings, x *filter.Exchange) *conversation {
-	c := converse(f, s, x)
+func (f *httpFilter) startSession(s *settings, x *filter.Exchange) *session {
+	c := newSession(f, s, x)
 	x.SetLocal(f, c)
 	x.OnEnd(c.close)
 	return c
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *httpFilter) ResponseAlone(x *filter.Exchange) {
-	if s := f.of(x); s != nil && !s.mode[ofAnswer].nothing() {
-		f.begin(s, x)
+func (f *httpFilter) OnLocalReply(x *filter.Exchange) {
+	if s := f.settingsFor(x); s != nil && !s.mode[dirResponse].sendsNothing() {
+		f.startSession(s, x)
 		f.Response(x)
 	}
 }
 
 // Response shows it the answer.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*conversation); ok && !c.done() {
-		c.look(ofAnswer, x.Response)
+	if c, ok := x.Local(f).(*session); ok && !c.isStopped() {
+		c.processMessage(dirResponse, x.Response)
 	}
 }

@@ -7,37 +7,41 @@ import (
 )
 
 // side is one of the two messages.
-type side uint8
+type direction uint8
 
 const (
-	ofRequest side = iota
-	ofAnswer
+	dirRequest direction = iota
+	dirResponse
 )
 
 // mode is which parts of the two messages the service sees.
-type mode [2]parts
+type processingMode [2]messageMode
 
 // parts of one message.
-type parts struct {
-	head, trailers bool
-	body           extprocv3.ProcessingMode_BodySendMode
+type messageMode struct {
+	headers, trailers bool
+	body              extprocv3.ProcessingMode_BodySendMode
 }
 
 // duplex tells whether the service gives the body back at its own pace.
-func (p parts) duplex() bool { return p.body == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED }
+func (p messageMode) isDuplex() bool { return p.body == extprocv3.ProcessingMode_FULL_DUPLEX_STREAMED }
 
-func (p parts) streamed() bool { return p.body == extprocv3.ProcessingMode_STREAMED || p.duplex() }
-
-// nothing tells whether the service sees nothing of the message.
-func (p parts) nothing() bool {
-	return !p.head && !p.trailers && p.body == extprocv3.ProcessingMode_NONE
+func (p messageMode) isStreamed() bool {
+	return p.body == extprocv3.ProcessingMode_STREAMED || p.isDuplex()
 }
 
-func (m mode) nothing() bool { return m[ofRequest].nothing() && m[ofAnswer].nothing() }
+// nothing tells whether the service sees nothing of the message.
+func (p messageMode) sendsNothing() bool {
+	return !p.headers && !p.trailers && p.body == extprocv3.ProcessingMode_NONE
+}
 
-func (m mode) headsOnly() bool {
+func (m processingMode) sendsNothing() bool {
+	return m[dirRequest].sendsNothing() && m[dirResponse].sendsNothing()
+}
+
+func (m processingMode) sendsOnlyHeaders() bool {
 	for _, p := range m {
-		if p.head = false; !p.nothing() {
+		if p.headers = false; !p.sendsNothing() {
 			return false
 		}
 	}
@@ -45,20 +49,20 @@ func (m mode) headsOnly() bool {
 }
 
 // newMode reads a configured mode: heads are sent by default, trailers are not.
-func newMode(c *extprocv3.ProcessingMode) (mode, error) {
-	m := mode{
+func newProcessingMode(c *extprocv3.ProcessingMode) (processingMode, error) {
+	m := processingMode{
 		{c.GetRequestHeaderMode() != extprocv3.ProcessingMode_SKIP, c.GetRequestTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetRequestBodyMode()},
 		{c.GetResponseHeaderMode() != extprocv3.ProcessingMode_SKIP, c.GetResponseTrailerMode() == extprocv3.ProcessingMode_SEND, c.GetResponseBodyMode()},
 	}
-	return m, m.check()
+	return m, m.validate()
 }
 
-func (m mode) check() error {
+func (m processingMode) validate() error {
 	for s, names := range [...][2]string{{"request_body_mode", "request_trailer_mode"}, {"response_body_mode", "response_trailer_mode"}} {
 		switch p := m[s]; {
 		case p.body == extprocv3.ProcessingMode_GRPC:
 			return errors.New(names[0] + ": GRPC is not supported")
-		case p.duplex() && !p.trailers:
+		case p.isDuplex() && !p.trailers:
 			return errors.New(names[1] + ": must be SEND with FULL_DUPLEX_STREAMED")
 		}
 	}
@@ -66,31 +70,31 @@ func (m mode) check() error {
 }
 
 // override is the mode that a service asks for in its answer to a head: a head or trailers of which it says nothing stay as they are configured.
-func (m mode) override(c *extprocv3.ProcessingMode) mode {
-	for s, asked := range [...][2]extprocv3.ProcessingMode_HeaderSendMode{
+func (m processingMode) withOverride(c *extprocv3.ProcessingMode) processingMode {
+	for s, requested := range [...][2]extprocv3.ProcessingMode_HeaderSendMode{
 		{c.GetRequestHeaderMode(), c.GetRequestTrailerMode()}, {c.GetResponseHeaderMode(), c.GetResponseTrailerMode()},
 	} {
-		if asked[0] != extprocv3.ProcessingMode_DEFAULT {
-			m[s].head = asked[0] == extprocv3.ProcessingMode_SEND
+		if requested[0] != extprocv3.ProcessingMode_DEFAULT {
+			m[s].headers = requested[0] == extprocv3.ProcessingMode_SEND
 		}
-		if asked[1] != extprocv3.ProcessingMode_DEFAULT {
-			m[s].trailers = asked[1] == extprocv3.ProcessingMode_SEND
+		if requested[1] != extprocv3.ProcessingMode_DEFAULT {
+			m[s].trailers = requested[1] == extprocv3.ProcessingMode_SEND
 		}
 	}
-	m[ofRequest].body, m[ofAnswer].body = c.GetRequestBodyMode(), c.GetResponseBodyMode()
+	m[dirRequest].body, m[dirResponse].body = c.GetRequestBodyMode(), c.GetResponseBodyMode()
 	return m
 }
 
 // allows tells whether a service may ask for the mode. The request's head is over by then.
-func (f *httpFilter) allows(m mode) bool {
-	if m.check() != nil {
+func (f *httpFilter) allowsMode(m processingMode) bool {
+	if m.validate() != nil {
 		return false
 	}
-	m[ofRequest].head = false
-	for _, a := range f.allowed {
-		if a[ofRequest].head = false; a == m {
+	m[dirRequest].headers = false
+	for _, a := range f.allowedModes {
+		if a[dirRequest].headers = false; a == m {
 			return true
 		}
 	}
-	return len(f.allowed) == 0
+	return len(f.allowedModes) == 0
 }

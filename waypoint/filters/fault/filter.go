@@ -39,45 +39,45 @@ import (
 )
 
 // HTTP returns the compiler. Counters go to stats.
-func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
+func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return newCompiler(stats, rand.Uint64N) }
 
-func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, c *faultv3.HTTPFault) (filter.HTTP, error) {
+func newCompiler(stats *metrics.Stats, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
+	out := filter.NewCompiler(func(name filter.Named, c *faultv3.HTTPFault) (filter.HTTP, error) {
 		s, err := compile(c)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{
-			Named: name, settings: s, draw: draw,
+			Named: name, settings: s, randN: randN,
 			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
-			overflows: stats.Counter("http.fault.faults_overflow"), shown: stats.Gauge("http.fault.active_faults"),
+			overflows: stats.Counter("http.fault.faults_overflow"), activeGauge: stats.Gauge("http.fault.active_faults"),
 		}, nil
 	})
-	return filter.WithRoutes(out, compile)
+	return filter.WithPerRoute(out, compile)
 }
 
 // settings are one configuration.
 type settings struct {
-	filter.Noted
-	delay     *delay // nil: none
-	abort     *abort
-	nodes     []string // x-envoy-downstream-service-node must be one of these, unless there are none
-	maxActive int64    // -1: no limit, which is Envoy's default
-	metadata  *structpb.Struct
+	filter.NoteList
+	delay           *delayFault // nil: none
+	abort           *abortFault
+	downstreamNodes []string // x-envoy-downstream-service-node must be one of these, unless there are none
+	maxActive       int64    // -1: no limit, which is Envoy's default
+	metadata        *structpb.Struct
 }
 
-type delay struct {
+type delayFault struct {
 	fixed    time.Duration
 	byHeader bool
-	share    callout.Share
+	fraction callout.Fraction
 }
 
-type abort struct {
-	status   int // HTTP; 0: see grpc
-	grpc     telemetry.GRPCStatus
-	byHeader bool
-	body     string
-	share    callout.Share
+type abortFault struct {
+	status     int // HTTP; 0: see grpc
+	grpcStatus telemetry.GRPCStatus
+	byHeader   bool
+	body       string
+	fraction   callout.Fraction
 }
 
 func compile(c *faultv3.HTTPFault) (*settings, error) {
@@ -87,18 +87,18 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 	if c.GetUpstreamCluster() != "" {
 		return nil, errors.New("upstream_cluster: not supported; set the fault on the route to that cluster instead")
 	}
-	s := &settings{nodes: c.GetDownstreamNodes(), maxActive: -1, metadata: c.GetFilterMetadata()}
+	s := &settings{downstreamNodes: c.GetDownstreamNodes(), maxActive: -1, metadata: c.GetFilterMetadata()}
 	if m := c.GetMaxActiveFaults(); m != nil {
 		s.maxActive = int64(m.GetValue())
 	}
 	if d := c.GetDelay(); d != nil {
-		s.delay = &delay{fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil, share: callout.ShareOf(d.GetPercentage())}
+		s.delay = &delayFault{fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil, fraction: callout.NewFraction(d.GetPercentage())}
 	}
 	if a := c.GetAbort(); a != nil {
-		s.abort = newAbort(a)
+		s.abort = newAbortFault(a)
 	}
 	if c.GetResponseRateLimit() != nil {
-		s.Noted = append(s.Noted, "response_rate_limit: not supported; responses are not throttled")
+		s.NoteList = append(s.NoteList, "response_rate_limit: not supported; responses are not throttled")
 	}
 	for _, key := range []struct{ field, value string }{
 		{"delay_percent_runtime", c.GetDelayPercentRuntime()}, {"abort_percent_runtime", c.GetAbortPercentRuntime()},
@@ -106,36 +106,36 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		{"abort_grpc_status_runtime", c.GetAbortGrpcStatusRuntime()}, {"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
 	} {
 		if key.value != "" {
-			s.Noted = append(s.Noted, key.field+": Envoy runtime keys are not supported")
+			s.NoteList = append(s.NoteList, key.field+": Envoy runtime keys are not supported")
 		}
 	}
 	return s, nil
 }
 
 // newAbort reads one that has exactly one kind of error: the rules of its message see to that.
-func newAbort(c *faultv3.FaultAbort) *abort {
-	a := &abort{
+func newAbortFault(c *faultv3.FaultAbort) *abortFault {
+	a := &abortFault{
 		status: int(c.GetHttpStatus()), byHeader: c.GetHeaderAbort() != nil,
-		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), share: callout.ShareOf(c.GetPercentage()),
+		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), fraction: callout.NewFraction(c.GetPercentage()),
 	}
 	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok { // its 0 is a status, too
-		a.grpc = telemetry.GRPC(kind.GrpcStatus)
+		a.grpcStatus = telemetry.GRPC(kind.GrpcStatus)
 	}
 	return a
 }
 
 // hits draws. A header may make the share smaller.
-func hits(s callout.Share, x *filter.Exchange, header string, draw func(uint64) uint64) bool {
+func shouldInject(s callout.Fraction, x *filter.Exchange, header string, randN func(uint64) uint64) bool {
 	if header != "" {
-		if v, ok := number(x, header, 32); ok {
+		if v, ok := parseUintHeader(x, header, 32); ok {
 			s.Numerator = min(s.Numerator, v)
 		}
 	}
-	return s.HitsBy(draw)
+	return s.SampleWith(randN)
 }
 
 // number reads the first value of a request header as a number.
-func number(x *filter.Exchange, header string, bits int) (uint64, bool) {
+func parseUintHeader(x *filter.Exchange, header string, bits int) (uint64, bool) {
 	v, ok := x.Request.Get(header)
 	if !ok {
 		return 0, false
@@ -145,89 +145,89 @@ func number(x *filter.Exchange, header string, bits int) (uint64, bool) {
 }
 
 // duration is how long to hold a request back; 0: not at all.
-func (d *delay) duration(x *filter.Exchange, draw func(uint64) uint64) time.Duration {
+func (d *delayFault) delayFor(x *filter.Exchange, randN func(uint64) uint64) time.Duration {
 	switch {
 	case d == nil:
 		return 0
 	case !d.byHeader:
-		if !hits(d.share, x, "", draw) {
+		if !shouldInject(d.fraction, x, "", randN) {
 			return 0
 		}
 		return d.fixed.Truncate(time.Millisecond) // Envoy counts milliseconds
 	}
-	ms, ok := number(x, "x-envoy-fault-delay-request", 32) // 49 days are enough
-	if !ok || !hits(d.share, x, "x-envoy-fault-delay-request-percentage", draw) {
+	ms, ok := parseUintHeader(x, "x-envoy-fault-delay-request", 32) // 49 days are enough
+	if !ok || !shouldInject(d.fraction, x, "x-envoy-fault-delay-request-percentage", randN) {
 		return 0
 	}
 	return time.Duration(ms) * time.Millisecond
 }
 
 // reply is the answer to give; ok is false when the request is to go on.
-func (a *abort) reply(x *filter.Exchange, draw func(uint64) uint64) (r filter.Reply, ok bool) {
+func (a *abortFault) replyFor(x *filter.Exchange, randN func(uint64) uint64) (r filter.Reply, ok bool) {
 	if a == nil {
 		return r, false
 	}
 	r = filter.Reply{
-		Status: a.status, GRPC: a.grpc, Body: a.body,
+		Status: a.status, GRPCStatus: a.grpcStatus, Body: a.body,
 		Details: "fault_filter_abort", Flag: telemetry.FlagFaultInjected, Cause: failures.FaultInjected,
 	}
 	percentage := ""
 	if a.byHeader {
 		percentage = "x-envoy-fault-abort-request-percentage"
-		if code, there := number(x, "x-envoy-fault-abort-grpc-request", 31); there {
-			r.GRPC = telemetry.GRPC(uint32(code))
-		} else if code, there := number(x, "x-envoy-fault-abort-request", 32); there && code >= 200 && code < 600 {
+		if code, present := parseUintHeader(x, "x-envoy-fault-abort-grpc-request", 31); present {
+			r.GRPCStatus = telemetry.GRPC(uint32(code))
+		} else if code, present := parseUintHeader(x, "x-envoy-fault-abort-request", 32); present && code >= 200 && code < 600 {
 			r.Status = int(code)
 		} else {
 			return r, false
 		}
 	}
-	if _, grpc := r.GRPC.Code(); grpc {
+	if _, grpc := r.GRPCStatus.Code(); grpc {
 		r.Status = 200 // as in Envoy, whoever asks
 	}
-	return r, hits(a.share, x, percentage, draw)
+	return r, shouldInject(a.fraction, x, percentage, randN)
 }
 
 type httpFilter struct {
 	filter.Named
 	*settings
-	draw                      func(n uint64) uint64
-	active                    atomic.Int64 // requests of this filter with a fault, until they are over
+	randN                     func(n uint64) uint64
+	activeFaults              atomic.Int64 // requests of this filter with a fault, until they are over
 	delays, aborts, overflows *metrics.Counter
-	shown                     *metrics.Gauge
+	activeGauge               *metrics.Gauge
 }
 
 // Request delays, then aborts.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.At(x, f.Name(), f.settings)
+	s := filter.PerRouteOr(x, f.Name(), f.settings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
-	if s.maxActive >= 0 && f.active.Load() >= s.maxActive { // fuzzy under concurrency, as in Envoy
+	if s.maxActive >= 0 && f.activeFaults.Load() >= s.maxActive { // fuzzy under concurrency, as in Envoy
 		f.overflows.Inc()
 		return filter.Continue
 	}
-	if len(s.nodes) > 0 {
-		if node, _ := x.Request.Get("x-envoy-downstream-service-node"); !slices.Contains(s.nodes, node) {
+	if len(s.downstreamNodes) > 0 {
+		if node, _ := x.Request.Get("x-envoy-downstream-service-node"); !slices.Contains(s.downstreamNodes, node) {
 			return filter.Continue
 		}
 	}
-	if d := s.delay.duration(x, f.draw); d > 0 {
-		f.inject(x, s, telemetry.FlagDelayInjected, f.delays)
+	if d := s.delay.delayFor(x, f.randN); d > 0 {
+		f.recordFault(x, s, telemetry.FlagDelayInjected, f.delays)
 		if !x.Wait(d) {
 			return filter.Continue // nobody is left to answer
 		}
 	}
-	r, ok := s.abort.reply(x, f.draw)
+	r, ok := s.abort.replyFor(x, f.randN)
 	if !ok {
 		return filter.Continue
 	}
-	f.inject(x, s, telemetry.FlagFaultInjected, f.aborts)
+	f.recordFault(x, s, telemetry.FlagFaultInjected, f.aborts)
 	return x.Reply(r)
 }
 
 // inject notes a fault. Several of one request count as one that is active.
-func (f *httpFilter) inject(x *filter.Exchange, s *settings, flag telemetry.Flag, count *metrics.Counter) {
+func (f *httpFilter) recordFault(x *filter.Exchange, s *settings, flag telemetry.Flag, count *metrics.Counter) {
 	count.Inc()
 	x.Record.Flags.Set(flag)
 	if s.metadata != nil {
@@ -235,8 +235,8 @@ func (f *httpFilter) inject(x *filter.Exchange, s *settings, flag telemetry.Flag
 	}
 	if x.Local(f) == nil {
 		x.SetLocal(f, true)
-		f.active.Add(1)
-		f.shown.Add(1)
+		f.activeFaults.Add(1)
+		f.activeGauge.Add(1)
 	}
 }
 
@@ -244,7 +244,7 @@ func (f *httpFilter) inject(x *filter.Exchange, s *settings, flag telemetry.Flag
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	if x.Local(f) != nil {
 		x.SetLocal(f, nil)
-		f.active.Add(-1)
-		f.shown.Add(-1)
+		f.activeFaults.Add(-1)
+		f.activeGauge.Add(-1)
 	}
 }

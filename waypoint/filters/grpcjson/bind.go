@@ -20,7 +20,7 @@ type fieldPath []protoreflect.FieldDescriptor
 func (p fieldPath) last() protoreflect.FieldDescriptor { return p[len(p)-1] }
 
 // enter returns the message at the path's end, and makes those on the way.
-func (p fieldPath) enter(m protoreflect.Message) protoreflect.Message {
+func (p fieldPath) mutableMessage(m protoreflect.Message) protoreflect.Message {
 	for _, f := range p {
 		m = m.Mutable(f).Message()
 	}
@@ -28,12 +28,12 @@ func (p fieldPath) enter(m protoreflect.Message) protoreflect.Message {
 }
 
 // isMessage tells whether a field is a single message.
-func isMessage(f protoreflect.FieldDescriptor) bool {
+func isSingularMessage(f protoreflect.FieldDescriptor) bool {
 	return f.Message() != nil && f.Cardinality() != protoreflect.Repeated
 }
 
 // named finds a field by either of its names; nil: there is none.
-func named(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+func fieldByName(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if f := d.Fields().ByName(protoreflect.Name(name)); f != nil {
 		return f
 	}
@@ -41,15 +41,15 @@ func named(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDesc
 }
 
 // findField reads names with dots between them.
-func findField(d protoreflect.MessageDescriptor, names string) (path fieldPath, _ error) {
+func parseFieldPath(d protoreflect.MessageDescriptor, names string) (path fieldPath, _ error) {
 	for name := range strings.SplitSeq(names, ".") {
 		if len(path) > 0 {
-			if !isMessage(path.last()) || len(path) >= maxDepth {
+			if !isSingularMessage(path.last()) || len(path) >= maxDepth {
 				return nil, fmt.Errorf("field %q has no subfields", path.last().Name())
 			}
 			d = path.last().Message()
 		}
-		f := named(d, name)
+		f := fieldByName(d, name)
 		if f == nil {
 			return nil, fmt.Errorf("Could not find field %q in the type %q.", name, d.FullName()) //nolint:staticcheck // the client gets it, as from Envoy
 		}
@@ -60,13 +60,13 @@ func findField(d protoreflect.MessageDescriptor, names string) (path fieldPath, 
 
 // binding is a value for a field, of a request's path or its query.
 type binding struct {
-	field  fieldPath
-	text   string
-	ofPath bool
+	field    fieldPath
+	value    string
+	fromPath bool
 }
 
 // bindings returns those of the query, and then those of the path. The error names a field that is not there.
-func (t *transcoder) bindings(r *rule, path []string, query string) (all []binding, _ error) {
+func (t *transcoder) parseBindings(r *httpRule, path []string, query string) (all []binding, _ error) {
 	o := t.options
 	lenient := o.GetIgnoreUnknownQueryParameters() || o.GetCaptureUnknownQueryParameters()
 	for parameter := range strings.SplitSeq(query, "&") {
@@ -77,19 +77,19 @@ func (t *transcoder) bindings(r *rule, path []string, query string) (all []bindi
 		if o.GetQueryParamUnescapePlus() {
 			text = strings.ReplaceAll(text, "+", " ")
 		}
-		if field, err := findField(r.method.Input(), name); err == nil {
-			all = append(all, binding{field: field, text: unescape(text, "")})
+		if field, err := parseFieldPath(r.method.Input(), name); err == nil {
+			all = append(all, binding{field: field, value: unescape(text, "")})
 		} else if !lenient {
 			return nil, err
 		}
 	}
 	for _, v := range r.variables {
 		keep := ""
-		if v.to-v.from > 1 || v.from == r.many { // an escaped slash has to be told from those between segments
-			keep = stayEscaped(o.GetUrlUnescapeSpec())
+		if v.to-v.from > 1 || v.from == r.multiWildcardIndex { // an escaped slash has to be told from those between segments
+			keep = keptEscapes(o.GetUrlUnescapeSpec())
 		}
-		text := strings.Join(path[r.place(v.from, len(path)):r.place(v.to, len(path))], "/")
-		if field, err := findField(r.method.Input(), v.field); err == nil {
+		text := strings.Join(path[r.pathIndex(v.from, len(path)):r.pathIndex(v.to, len(path))], "/")
+		if field, err := parseFieldPath(r.method.Input(), v.field); err == nil {
 			all = append(all, binding{field, unescape(text, keep), true})
 		} else if !lenient {
 			return nil, err
@@ -99,7 +99,7 @@ func (t *transcoder) bindings(r *rule, path []string, query string) (all []bindi
 }
 
 // stayEscaped are the characters that do so in a value of several segments.
-func stayEscaped(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) string {
+func keptEscapes(spec transcoderv3.GrpcJsonTranscoder_UrlUnescapeSpec) string {
 	switch spec {
 	case transcoderv3.GrpcJsonTranscoder_ALL_CHARACTERS:
 		return ""
@@ -125,23 +125,23 @@ func unescape(text, keep string) string {
 }
 
 // bind puts the bindings into a message that has what the body says. The body counts before the query, and the path before both: it is what policy has seen.
-func (c *call) bind(m protoreflect.Message) error {
+func (c *transcodedCall) applyBindings(m protoreflect.Message) error {
 	strict := c.options.GetRequestValidationOptions().GetRejectBindingBodyFieldCollisions()
-	ofBody := make([]bool, len(c.bindings))
+	inBody := make([]bool, len(c.bindings))
 	for i, b := range c.bindings {
-		ofBody[i] = b.field[:len(b.field)-1].enter(m).Has(b.field.last())
+		inBody[i] = b.field[:len(b.field)-1].mutableMessage(m).Has(b.field.last())
 	}
 	for i, b := range c.bindings {
-		parent, f := b.field[:len(b.field)-1].enter(m), b.field.last()
-		v, err := c.value(parent, f, b.text)
+		parent, f := b.field[:len(b.field)-1].mutableMessage(m), b.field.last()
+		v, err := c.parseFieldValue(parent, f, b.value)
 		switch {
 		case err != nil:
-			return fmt.Errorf("%s: invalid value %q", f.Name(), b.text)
+			return fmt.Errorf("%s: invalid value %q", f.Name(), b.value)
 		case f.IsList():
 			parent.Mutable(f).List().Append(v)
-		case ofBody[i] && strict && !v.Equal(parent.Get(f)):
-			return fmt.Errorf("%s: the value in the body conflicts with %q", f.Name(), b.text)
-		case b.ofPath || !ofBody[i]:
+		case inBody[i] && strict && !v.Equal(parent.Get(f)):
+			return fmt.Errorf("%s: the value in the body conflicts with %q", f.Name(), b.value)
+		case b.fromPath || !inBody[i]:
 			parent.Set(f, v)
 		}
 	}
@@ -149,7 +149,7 @@ func (c *call) bind(m protoreflect.Message) error {
 }
 
 // value reads a text as the value of a field of m, or as an element of it.
-func (c *codec) value(m protoreflect.Message, f protoreflect.FieldDescriptor, text string) (protoreflect.Value, error) {
+func (c *codec) parseFieldValue(m protoreflect.Message, f protoreflect.FieldDescriptor, text string) (protoreflect.Value, error) {
 	switch f.Kind() {
 	case protoreflect.StringKind:
 		return protoreflect.ValueOfString(text), nil
@@ -160,7 +160,7 @@ func (c *codec) value(m protoreflect.Message, f protoreflect.FieldDescriptor, te
 		b, err := strconv.ParseBool(text)
 		return protoreflect.ValueOfBool(b), err
 	case protoreflect.EnumKind:
-		n, err := c.enum(f.Enum(), text)
+		n, err := c.parseEnum(f.Enum(), text)
 		return protoreflect.ValueOfEnum(n), err
 	case protoreflect.Int32Kind, protoreflect.Sint32Kind, protoreflect.Sfixed32Kind:
 		n, err := strconv.ParseInt(text, 10, 32)
@@ -196,5 +196,5 @@ func (c *codec) value(m protoreflect.Message, f protoreflect.FieldDescriptor, te
 	if f.Message().FullName() == "google.protobuf.BoolValue" {
 		quoted = []byte(text)
 	}
-	return v, c.read.Unmarshal(quoted, v.Message().Interface())
+	return v, c.unmarshalOptions.Unmarshal(quoted, v.Message().Interface())
 }

@@ -26,26 +26,26 @@ type decoder struct {
 var errMalformed = errors.New("invalid protobuf encoding")
 
 // decodeLarge returns the JSON for a response message.
-func (c *call) decodeLarge(wire []byte, memory *filter.Reservation) (text []byte, err error) {
+func (c *transcodedCall) decodeLarge(wire []byte, memory *filter.Reservation) (text []byte, err error) {
 	p := &decoder{codec: c.codec, memory: memory}
-	p.write.AllowPartial = true // A part lacks the required fields of the others.
+	p.marshalOptions.AllowPartial = true // A part lacks the required fields of the others.
 	d := c.method.Output()
-	for _, f := range c.from {
-		if wire, err = p.merged(wire, f.Number()); err != nil {
+	for _, f := range c.responseBodyField {
+		if wire, err = p.mergedContent(wire, f.Number()); err != nil {
 			return nil, err
 		}
 		d = f.Message()
 	}
-	if err := p.message(d, wire); err != nil {
+	if err := p.writeMessage(d, wire); err != nil {
 		return nil, err
 	}
 	// Each angle bracket grows by five bytes, and indenting can triple the size.
 	cost := 2*len(p.out) + 10*(bytes.Count(p.out, []byte("<"))+bytes.Count(p.out, []byte(">")))
-	if c.indents {
+	if c.addWhitespace {
 		cost += 4 * len(p.out)
 	}
 	err = withMemory(memory, cost, func() error {
-		text, err = c.format(p.out)
+		text, err = c.formatJSON(p.out)
 		return err
 	})
 	return text, err
@@ -64,7 +64,7 @@ func (p *decoder) emit(parts ...[]byte) error {
 }
 
 // separate writes a comma unless the current object or array is still empty.
-func (p *decoder) separate() {
+func (p *decoder) writeSeparator() {
 	if last := p.out[len(p.out)-1]; last != '{' && last != '[' {
 		p.out = append(p.out, ',')
 	}
@@ -72,7 +72,7 @@ func (p *decoder) separate() {
 
 // merged returns the content of a singular message field. If the field occurs
 // several times, the contents are concatenated.
-func (p *decoder) merged(wire []byte, number protowire.Number) (content []byte, _ error) {
+func (p *decoder) mergedContent(wire []byte, number protowire.Number) (content []byte, _ error) {
 	for f := range wireFields(wire) {
 		switch {
 		case f.number != number:
@@ -94,7 +94,7 @@ func (p *decoder) convert(d protoreflect.MessageDescriptor, wire []byte, costPer
 	err := withMemory(p.memory, costPerByte*len(wire), func() (err error) {
 		m := dynamicpb.NewMessage(d)
 		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {
-			text, err = p.write.Marshal(m)
+			text, err = p.marshalOptions.Marshal(m)
 		}
 		return err
 	})
@@ -104,32 +104,32 @@ func (p *decoder) convert(d protoreflect.MessageDescriptor, wire []byte, costPer
 // convertField returns the JSON value of f, given some of its occurrences. It
 // returns nil if the field is omitted.
 func (p *decoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
-	cost := structureCost
+	cost := structureCostPerByte
 	if f.Message() == nil && len(wire) > 2*p.partSize {
-		cost = scalarCost // It is a long string, because lists come in small batches.
+		cost = scalarCostPerByte // It is a long string, because lists come in small batches.
 	}
 	d := f.ContainingMessage()
 	text, err := p.convert(d, wire, cost)
 	if err != nil || d.FullName() == structType || d.FullName() == listType { // These print as their only field.
 		return text, err
 	}
-	for member := range elements(text) {
-		if name, value := splitMember(member); unquote(name) == p.nameOf(f) {
+	for member := range jsonElements(text) {
+		if name, value := splitMember(member); unquote(name) == p.jsonName(f) {
 			return value, nil
 		}
 	}
 	return nil, nil
 }
 
-func (p *decoder) nameOf(f protoreflect.FieldDescriptor) string {
-	if p.write.UseProtoNames {
+func (p *decoder) jsonName(f protoreflect.FieldDescriptor) string {
+	if p.marshalOptions.UseProtoNames {
 		return f.TextName()
 	}
 	return f.JSONName()
 }
 
 // message writes a message of type d.
-func (p *decoder) message(d protoreflect.MessageDescriptor, wire []byte) error {
+func (p *decoder) writeMessage(d protoreflect.MessageDescriptor, wire []byte) error {
 	if p.depth++; p.depth > 3*maxDepth {
 		return errTooDeep
 	}
@@ -139,25 +139,25 @@ func (p *decoder) message(d protoreflect.MessageDescriptor, wire []byte) error {
 	for w := range wireFields(wire) {
 		size += len(w.encoded)
 		if f := d.Fields().ByNumber(w.number); f != nil {
-			present[slot(f)] = f
+			present[fieldOrOneofName(f)] = f
 		}
 	}
-	cost := structureCost
+	cost := structureCostPerByte
 	switch name := d.FullName(); {
 	case size != len(wire):
 		return errMalformed
 	case size <= p.partSize:
 	case name == structType, name == listType:
-		return p.repeated(d.Fields().ByNumber(1), wire)
+		return p.writeRepeated(d.Fields().ByNumber(1), wire)
 	case name == valueType:
 		if f := present[valueType+".kind"]; f != nil && f.Message() != nil {
-			return p.singular(f, wire)
+			return p.writeSingular(f, wire)
 		}
-		cost = scalarCost
+		cost = scalarCostPerByte
 	case name == "google.protobuf.StringValue", name == "google.protobuf.BytesValue":
-		cost = scalarCost
+		cost = scalarCostPerByte
 	case !isWellKnown(d):
-		return p.object(d, wire, present)
+		return p.writeObject(d, wire, present)
 	}
 	text, err := p.convert(d, wire, cost)
 	if err != nil {
@@ -167,7 +167,7 @@ func (p *decoder) message(d protoreflect.MessageDescriptor, wire []byte) error {
 }
 
 // slot returns the name of f, or of the oneof that it shares with other fields.
-func slot(f protoreflect.FieldDescriptor) protoreflect.FullName {
+func fieldOrOneofName(f protoreflect.FieldDescriptor) protoreflect.FullName {
 	if oneof := f.ContainingOneof(); oneof != nil {
 		return oneof.FullName()
 	}
@@ -175,28 +175,28 @@ func slot(f protoreflect.FieldDescriptor) protoreflect.FullName {
 }
 
 // object writes the fields of a large message one by one.
-func (p *decoder) object(
+func (p *decoder) writeObject(
 	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
 ) error {
 	p.out = append(p.out, '{')
 	for i := range d.Fields().Len() {
 		f := d.Fields().Get(i)
-		occurs := present[slot(f)] == f
-		if !occurs && !p.write.EmitDefaultValues {
+		occurs := present[fieldOrOneofName(f)] == f
+		if !occurs && !p.marshalOptions.EmitDefaultValues {
 			continue
 		}
 		start := len(p.out)
-		p.separate()
-		p.out = append(p.out, `"`+p.nameOf(f)+`":`...)
+		p.writeSeparator()
+		p.out = append(p.out, `"`+p.jsonName(f)+`":`...)
 		valueStart := len(p.out)
 		var err error
 		switch {
 		case !occurs:
-			err = p.singular(f, nil)
+			err = p.writeSingular(f, nil)
 		case f.Cardinality() == protoreflect.Repeated:
-			err = p.repeated(f, wire)
+			err = p.writeRepeated(f, wire)
 		default:
-			err = p.singular(f, wire)
+			err = p.writeSingular(f, wire)
 		}
 		if err != nil {
 			return err
@@ -209,7 +209,7 @@ func (p *decoder) object(
 }
 
 // singular writes the value that f has in wire, or nothing if it is omitted.
-func (p *decoder) singular(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *decoder) writeSingular(f protoreflect.FieldDescriptor, wire []byte) error {
 	var last wireField
 	for w := range wireFields(wire) {
 		if w.number == f.Number() {
@@ -217,11 +217,11 @@ func (p *decoder) singular(f protoreflect.FieldDescriptor, wire []byte) error {
 		}
 	}
 	if f.Kind() == protoreflect.MessageKind && last.kind == protowire.BytesType {
-		content, err := p.merged(wire, f.Number())
+		content, err := p.mergedContent(wire, f.Number())
 		if err != nil {
 			return err
 		}
-		return p.message(f.Message(), content)
+		return p.writeMessage(f.Message(), content)
 	}
 	value, err := p.convertField(f, last.encoded)
 	if err != nil {
@@ -231,7 +231,7 @@ func (p *decoder) singular(f protoreflect.FieldDescriptor, wire []byte) error {
 }
 
 // repeated writes a list or map, several items at a time.
-func (p *decoder) repeated(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *decoder) writeRepeated(f protoreflect.FieldDescriptor, wire []byte) error {
 	brackets := []byte("[]")
 	if f.IsMap() {
 		brackets = []byte("{}")
@@ -246,7 +246,7 @@ func (p *decoder) repeated(f protoreflect.FieldDescriptor, wire []byte) error {
 		if batch = batch[:0]; err != nil || len(value) <= len(brackets) {
 			return err
 		}
-		p.separate()
+		p.writeSeparator()
 		return p.emit(value[1 : len(value)-1])
 	}
 	for w := range wireFields(wire) {
@@ -262,13 +262,13 @@ func (p *decoder) repeated(f protoreflect.FieldDescriptor, wire []byte) error {
 		case len(w.payload) <= p.partSize, f.Kind() == protoreflect.StringKind, f.Kind() == protoreflect.BytesKind:
 			batch = append(batch, w.encoded...)
 		case f.IsMap():
-			err = p.entry(f, w.payload)
+			err = p.writeMapEntry(f, w.payload)
 		case f.Message() != nil:
-			p.separate()
-			err = p.message(f.Message(), w.payload)
+			p.writeSeparator()
+			err = p.writeMessage(f.Message(), w.payload)
 		default:
 			for packed := w.payload; len(packed) > 0 && err == nil; {
-				n := packedPrefix(f.Kind(), packed, p.partSize)
+				n := packedPrefixLen(f.Kind(), packed, p.partSize)
 				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
 				err = flush()
 			}
@@ -284,7 +284,7 @@ func (p *decoder) repeated(f protoreflect.FieldDescriptor, wire []byte) error {
 }
 
 // packedPrefix returns the length of about size bytes of whole packed numbers.
-func packedPrefix(kind protoreflect.Kind, packed []byte, size int) int {
+func packedPrefixLen(kind protoreflect.Kind, packed []byte, size int) int {
 	const widest = 8
 	n := min((size/widest+1)*widest, len(packed))
 	switch kind {
@@ -299,7 +299,7 @@ func packedPrefix(kind protoreflect.Kind, packed []byte, size int) int {
 }
 
 // entry writes a large entry of the map f.
-func (p *decoder) entry(f protoreflect.FieldDescriptor, wire []byte) error {
+func (p *decoder) writeMapEntry(f protoreflect.FieldDescriptor, wire []byte) error {
 	// A map's keys print differently from fields, so convert a map of only the
 	// key. The value has to be valid by itself, and an empty Value is not.
 	var small []byte
@@ -316,12 +316,12 @@ func (p *decoder) entry(f protoreflect.FieldDescriptor, wire []byte) error {
 	if err != nil {
 		return err
 	}
-	for member := range elements(object) {
+	for member := range jsonElements(object) {
 		key, zero := splitMember(member)
-		p.separate()
+		p.writeSeparator()
 		p.out = append(append(p.out, key...), ':')
 		start := len(p.out)
-		if err := p.singular(f.MapValue(), wire); err != nil {
+		if err := p.writeSingular(f.MapValue(), wire); err != nil {
 			return err
 		}
 		if len(p.out) == start {

@@ -37,7 +37,7 @@ var errTooDeep = errors.New("message is nested too deeply")
 
 // encodeLarge converts a request body. If bind is set, the fields that the path
 // or query also set go to m. All other fields are returned in encoded form.
-func (c *call) encodeLarge(body []byte, m proto.Message, bind bool, memory *filter.Reservation) ([]byte, error) {
+func (c *transcodedCall) encodeLarge(body []byte, m proto.Message, bind bool, memory *filter.Reservation) ([]byte, error) {
 	switch body = bytes.TrimSpace(body); {
 	case len(body) == 0:
 		return nil, nil
@@ -47,8 +47,8 @@ func (c *call) encodeLarge(body []byte, m proto.Message, bind bool, memory *filt
 		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
 	}
 	e := &encoder{codec: c.codec, memory: memory}
-	e.read.AllowPartial = true // A part lacks the required fields of the others.
-	if err := e.path(c.method.Input(), c.into, body); err != nil || !bind {
+	e.unmarshalOptions.AllowPartial = true // A part lacks the required fields of the others.
+	if err := e.encodeAtPath(c.method.Input(), c.requestBodyField, body); err != nil || !bind {
 		return e.out, err
 	}
 	var paths []fieldPath
@@ -61,7 +61,7 @@ func (c *call) encodeLarge(body []byte, m proto.Message, bind bool, memory *filt
 		return e.out, nil
 	}
 	rest, bound := extractFields(e.out, paths)
-	return rest, withMemory(memory, structureCost*len(bound), func() error {
+	return rest, withMemory(memory, structureCostPerByte*len(bound), func() error {
 		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
 	})
 }
@@ -91,21 +91,21 @@ func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
 }
 
 // path encodes text as the field at p in a message of type d.
-func (e *encoder) path(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+func (e *encoder) encodeAtPath(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
 	switch len(p) {
 	case 0:
-		return e.message(d, text)
+		return e.encodeMessage(d, text)
 	case 1:
-		return e.field(p[0], text)
+		return e.encodeField(p[0], text)
 	}
-	return e.nested(p[0].Number(), func() error { return e.path(p[0].Message(), p[1:], text) })
+	return e.encodeNested(p[0].Number(), func() error { return e.encodeAtPath(p[0].Message(), p[1:], text) })
 }
 
 // convert encodes a message of type d in one step.
 func (e *encoder) convert(d protoreflect.MessageDescriptor, text []byte, cost int) error {
 	return withMemory(e.memory, cost, func() (err error) {
 		m := dynamicpb.NewMessage(d)
-		if err := e.parse(text, m, nil); err != nil {
+		if err := e.parseJSON(text, m, nil); err != nil {
 			return err
 		}
 		e.out, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.out, m)
@@ -123,9 +123,9 @@ func (e *encoder) reserveOutput() error {
 
 // convertField encodes the value of f in one step.
 func (e *encoder) convertField(f protoreflect.FieldDescriptor, value []byte) error {
-	d, cost := f.ContainingMessage(), structureCost*len(value)
-	if isString(value) {
-		cost = scalarCost * len(value)
+	d, cost := f.ContainingMessage(), structureCostPerByte*len(value)
+	if isSingleString(value) {
+		cost = scalarCostPerByte * len(value)
 	}
 	if d.FullName() != structType && d.FullName() != listType { // These are written as their only field.
 		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
@@ -134,13 +134,13 @@ func (e *encoder) convertField(f protoreflect.FieldDescriptor, value []byte) err
 }
 
 // isString reports whether value is a string, or an array of a single string.
-func isString(value []byte) bool {
+func isSingleString(value []byte) bool {
 	value = bytes.TrimSuffix(bytes.TrimPrefix(value, []byte("[")), []byte("]"))
-	return len(value) > 0 && value[0] == '"' && stringLength(value) == len(value)
+	return len(value) > 0 && value[0] == '"' && jsonStringLen(value) == len(value)
 }
 
 // nested writes a length-delimited field whose content fill appends.
-func (e *encoder) nested(number protowire.Number, fill func() error) error {
+func (e *encoder) encodeNested(number protowire.Number, fill func() error) error {
 	if e.depth++; e.depth > 3*maxDepth { // A JSON object in a Struct takes three levels.
 		return errTooDeep
 	}
@@ -155,31 +155,31 @@ func (e *encoder) nested(number protowire.Number, fill func() error) error {
 }
 
 // message encodes text as a message of type d.
-func (e *encoder) message(d protoreflect.MessageDescriptor, text []byte) error {
+func (e *encoder) encodeMessage(d protoreflect.MessageDescriptor, text []byte) error {
 	isObject, isArray := text[0] == '{', text[0] == '['
 	switch name := d.FullName(); {
 	case !isObject && !isArray:
-		return e.convert(d, text, scalarCost*len(text))
+		return e.convert(d, text, scalarCostPerByte*len(text))
 	case len(text) <= e.partSize:
 	case name == structType && isObject, name == listType && isArray:
-		return e.field(d.Fields().ByNumber(1), text)
+		return e.encodeField(d.Fields().ByNumber(1), text)
 	case name == valueType:
 		f := d.Fields().ByName("list_value")
 		if isObject {
 			f = d.Fields().ByName("struct_value")
 		}
-		return e.field(f, text)
+		return e.encodeField(f, text)
 	case isObject && !isWellKnown(d):
-		return e.object(d, text)
+		return e.encodeObject(d, text)
 	}
-	return e.convert(d, text, structureCost*len(text))
+	return e.convert(d, text, structureCostPerByte*len(text))
 }
 
 // object encodes the members of a large object one by one.
-func (e *encoder) object(d protoreflect.MessageDescriptor, text []byte) error {
+func (e *encoder) encodeObject(d protoreflect.MessageDescriptor, text []byte) error {
 	// As in parse, the last member of a name wins, and unknown ones are dropped.
 	values := map[string][]byte{}
-	for member := range elements(text) {
+	for member := range jsonElements(text) {
 		quoted, value := splitMember(member)
 		if name := unquote(quoted); e.fieldNamed(d, name) != nil {
 			values[name] = value
@@ -198,7 +198,7 @@ func (e *encoder) object(d protoreflect.MessageDescriptor, text []byte) error {
 			}
 			seen[oneof.FullName()] = true
 		}
-		if err := e.field(f, value); err != nil {
+		if err := e.encodeField(f, value); err != nil {
 			return err
 		}
 	}
@@ -208,9 +208,9 @@ func (e *encoder) object(d protoreflect.MessageDescriptor, text []byte) error {
 // fieldNamed returns the field or extension of d with a JSON name, or nil.
 func (e *encoder) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
 	if !strings.HasPrefix(name, "[") {
-		return named(d, name)
+		return fieldByName(d, name)
 	}
-	x, err := e.read.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
+	x, err := e.unmarshalOptions.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
 	if err != nil || x.TypeDescriptor().ContainingMessage() != d {
 		return nil
 	}
@@ -218,21 +218,21 @@ func (e *encoder) fieldNamed(d protoreflect.MessageDescriptor, name string) prot
 }
 
 // field encodes the value of f.
-func (e *encoder) field(f protoreflect.FieldDescriptor, value []byte) error {
+func (e *encoder) encodeField(f protoreflect.FieldDescriptor, value []byte) error {
 	switch {
 	case len(value) <= e.partSize:
 	case f.IsMap() && value[0] == '{':
-		return e.batches(f, elements(value), '{', '}')
+		return e.encodeBatches(f, jsonElements(value), '{', '}')
 	case f.IsList() && value[0] == '[':
-		return e.batches(f, elements(value), '[', ']')
+		return e.encodeBatches(f, jsonElements(value), '[', ']')
 	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
-		return e.nested(f.Number(), func() error { return e.message(f.Message(), value) })
+		return e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), value) })
 	}
 	return e.convertField(f, value)
 }
 
 // batches encodes the items of a list or map, several at a time.
-func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
+func (e *encoder) encodeBatches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
 	batch := []byte{opening}
 	flush := func() error {
 		if len(batch) == 1 {
@@ -252,7 +252,7 @@ func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte]
 		var err error
 		flat := false
 		if len(batch) == 1 && len(item) <= e.partSize { // Items must stay in order.
-			e.out, flat = appendFlat(e.out, f, item)
+			e.out, flat = appendFlatObject(e.out, f, item)
 		}
 		switch {
 		case flat:
@@ -260,9 +260,9 @@ func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte]
 		case len(item) <= e.partSize:
 			batch = append(append(batch, item...), ',')
 		case f.IsMap():
-			err = e.entry(f, item)
+			err = e.encodeMapEntry(f, item)
 		case f.Kind() == protoreflect.MessageKind:
-			err = e.nested(f.Number(), func() error { return e.message(f.Message(), item) })
+			err = e.encodeNested(f.Number(), func() error { return e.encodeMessage(f.Message(), item) })
 		default:
 			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
 		}
@@ -274,12 +274,12 @@ func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte]
 }
 
 // entry encodes a large entry of the map f.
-func (e *encoder) entry(f protoreflect.FieldDescriptor, member []byte) error {
+func (e *encoder) encodeMapEntry(f protoreflect.FieldDescriptor, member []byte) error {
 	key, value := splitMember(member)
-	return e.nested(f.Number(), func() error {
+	return e.encodeNested(f.Number(), func() error {
 		if err := e.convertField(f.MapKey(), key); err != nil {
 			return err
 		}
-		return e.field(f.MapValue(), value)
+		return e.encodeField(f.MapValue(), value)
 	})
 }

@@ -42,21 +42,21 @@ import (
 )
 
 // maxMessage is the longest message in bytes, unless the configuration says otherwise: gRPC's usual limit.
-const maxMessage = 4 << 20
+const defaultMaxMessageBytes = 4 << 20
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
 		t, err := compile(c)
 		return &httpFilter{Named: name, transcoder: t}, err
 	})
-	return filter.WithRoutes(out, compile)
+	return filter.WithPerRoute(out, compile)
 }
 
 // transcoder is a compiled configuration.
 type transcoder struct {
 	options *transcoderv3.GrpcJsonTranscoder
-	rules   rules
+	rules   ruleSet
 	codec
 }
 
@@ -77,7 +77,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 		return nil, fmt.Errorf("proto_descriptor_bin: %w", err)
 	}
 	t.codec = newCodec(c, files)
-	return t, t.rules.read(files, c.GetServices(), c.GetAutoMapping())
+	return t, t.rules.load(files, c.GetServices(), c.GetAutoMapping())
 }
 
 // Notes are what it leaves out.
@@ -94,38 +94,38 @@ type httpFilter struct {
 }
 
 // call is a request that means a method. It keeps its transcoder, since the method's path may lead to a route with another one.
-type call struct {
+type transcodedCall struct {
 	*transcoder
-	*rule
+	*httpRule
 	bindings []binding
 	// longestRequest and longestAnswer limit the size of a message, in bytes.
-	longestRequest, longestAnswer int
+	maxRequestBytes, maxResponseBytes int
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	t := filter.At(x, f.Name(), f.transcoder)
+	t := filter.PerRouteOr(x, f.Name(), f.transcoder)
 	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" || message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
 	}
-	c, refusal := t.meant(x.Request)
+	c, rejection := t.matchRequest(x.Request)
 	switch {
-	case refusal != nil:
-		return x.Reply(*refusal)
+	case rejection != nil:
+		return x.Reply(*rejection)
 	case c == nil:
 		return filter.Continue
 	}
 	limit := x.BodyLimit()
 	if limit == filter.DefaultBodyLimit && x.Conn.BufferLimit == 0 {
-		limit = maxMessage
+		limit = defaultMaxMessageBytes
 	}
-	c.longestRequest = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
-	c.longestAnswer = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
+	c.maxRequestBytes = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
+	c.maxResponseBytes = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
 	x.SetLocal(f, c)
-	return c.request(x)
+	return c.transcodeRequest(x)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*call); ok {
-		c.answer(x)
+	if c, ok := x.Local(f).(*transcodedCall); ok {
+		c.transcodeResponse(x)
 	}
 }

@@ -23,11 +23,11 @@ import (
 )
 
 // descriptors have the service a.Shop. Each of its methods gives what it takes, so that a call can be its own answer.
-func descriptors(t testing.TB) []byte {
+func shopDescriptors(t testing.TB) []byte {
 	t.Helper()
-	body := Parse(t, &descriptorpb.FileDescriptorProto{}, `{"name": "b.proto", "package": "google.api", "syntax": "proto3", "messageType": [{"name": "HttpBody", "field": [
+	body := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{"name": "b.proto", "package": "google.api", "syntax": "proto3", "messageType": [{"name": "HttpBody", "field": [
 		{"name": "content_type", "number": 1, "type": "TYPE_STRING"}, {"name": "data", "number": 2, "type": "TYPE_BYTES"}]}]}`)
-	shop := Parse(t, &descriptorpb.FileDescriptorProto{}, `{"name": "a.proto", "package": "a", "syntax": "proto3", "dependency": ["b.proto", "google/protobuf/duration.proto"],
+	shop := ParseJSON(t, &descriptorpb.FileDescriptorProto{}, `{"name": "a.proto", "package": "a", "syntax": "proto3", "dependency": ["b.proto", "google/protobuf/duration.proto"],
 		"enumType": [{"name": "Size", "value": [{"name": "SMALL", "number": 0}, {"name": "VERY_LARGE", "number": 1}]}],
 		"messageType": [{"name": "Item", "field": [
 			{"name": "id", "number": 1, "type": "TYPE_STRING"}, {"name": "how_many", "number": 2, "type": "TYPE_INT32"},
@@ -47,7 +47,7 @@ func descriptors(t testing.TB) []byte {
 		d := &descriptorpb.MethodDescriptorProto{Name: &m[0], InputType: &kind, OutputType: &kind, ClientStreaming: &streams, ServerStreaming: &streams}
 		if m[1] != "" {
 			d.Options = &descriptorpb.MethodOptions{}
-			proto.SetExtension(d.Options, annotations.E_Http, Parse(t, &annotations.HttpRule{}, m[1]))
+			proto.SetExtension(d.Options, annotations.E_Http, ParseJSON(t, &annotations.HttpRule{}, m[1]))
 		}
 		shop.Service[0].Method = append(shop.Service[0].Method, d)
 	}
@@ -61,29 +61,29 @@ func descriptors(t testing.TB) []byte {
 }
 
 // shop is the filter with more options, in JSON.
-func shop(t testing.TB, options string) filter.HTTP {
+func shopFilter(t testing.TB, options string) filter.HTTP {
 	t.Helper()
-	c := Parse(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
-	c.Services, c.DescriptorSet = []string{"a.Shop"}, &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: descriptors(t)}
-	return Build(t, HTTP(), "a", c)
+	c := ParseJSON(t, &transcoderv3.GrpcJsonTranscoder{}, "{"+options+"}")
+	c.Services, c.DescriptorSet = []string{"a.Shop"}, &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: shopDescriptors(t)}
+	return MustCompile(t, HTTP(), "a", c)
 }
 
 // pass sends the message's body through the filter, byte by byte if that wants it in pieces.
-func pass(x *filter.Exchange) (string, error) {
-	l := LifeOf(x)
-	if len(l.Bodies) == 0 {
+func filteredBody(x *filter.Exchange) (string, error) {
+	l := CallbacksOf(x)
+	if len(l.BodyFilters) == 0 {
 		return string(l.Body), nil
 	}
-	var pieces []string
+	var chunks []string
 	for i := range l.Body {
-		pieces = append(pieces, string(l.Body[i:i+1]))
+		chunks = append(chunks, string(l.Body[i:i+1]))
 	}
-	return Pass(x, l.Trailers, pieces...)
+	return RunBodyFilters(x, l.Trailers, chunks...)
 }
 
 // answered lets the service answer with a body and fields, which are the head's if there is no body.
-func answered(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) string {
-	l := LifeOf(x)
+func simulateResponse(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) string {
+	l := CallbacksOf(x)
 	x.Response, l.Body, l.Trailers = &message.Head{Status: 200}, body, &header.Fields{}
 	x.Response.Fields.Append("content-type", "application/grpc")
 	into := l.Trailers
@@ -94,10 +94,10 @@ func answered(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) 
 		into.Append(fields[i], fields[i+1])
 	}
 	f.(filter.Responder).Response(x)
-	if x.Replied() {
+	if x.HasReply() {
 		return fmt.Sprint(x.TakeReply().Status)
 	}
-	text, err := pass(x)
+	text, err := filteredBody(x)
 	if err != nil {
 		return "cut off"
 	}
@@ -105,11 +105,11 @@ func answered(f filter.HTTP, x *filter.Exchange, body []byte, fields ...string) 
 }
 
 // echoed makes a request, "METHOD PATH BODY", to a service that gives back what it gets.
-func echoed(f filter.HTTP, request string) string {
+func callEchoService(f filter.HTTP, request string) string {
 	words := append(strings.SplitN(request, " ", 3), "", "")
 	x := New(words[0], words[1], "content-type: text/csv")
 	if words[2] != "" {
-		LifeOf(x).Body = []byte(words[2])
+		CallbacksOf(x).Body = []byte(words[2])
 	}
 	if f.Request(x) == filter.Stop {
 		return fmt.Sprint(x.TakeReply().Status)
@@ -117,16 +117,16 @@ func echoed(f filter.HTTP, request string) string {
 	if x.Request.Fields.Value(header.ContentType) != "application/grpc" {
 		return "passes"
 	}
-	sent, err := pass(x)
+	sent, err := filteredBody(x)
 	if r, ok := errors.AsType[*filter.Reply](err); ok {
 		return fmt.Sprint(r.Status)
 	}
-	got := answered(f, x, []byte(sent), "grpc-status", "0")
+	got := simulateResponse(f, x, []byte(sent), "grpc-status", "0")
 	return strings.TrimPrefix(x.Request.Path, "/a.Shop/") + " " + strings.TrimPrefix(got, "200 application/json ")
 }
 
 // e2e/grpcjson and e2e/fake have such calls beside a real Envoy.
-func TestCalls(t *testing.T) {
+func TestRequestTranscoding(t *testing.T) {
 	const strict = `"request_validation_options": {"reject_unknown_method": true, "reject_unknown_query_parameters": true, "reject_binding_body_field_collisions": true}`
 	for _, c := range []struct{ options, request, want string }{
 		{"", "GET /items/a%2Fb:c/", `Get {"id":"a/b:c"}`},
@@ -167,16 +167,16 @@ func TestCalls(t *testing.T) {
 		{"", "POST /talk/a [] []", "400"},
 		{`"max_request_body_size": 5`, `POST /talk/a [{"id": "b"}]`, "413"},
 	} {
-		if got := echoed(shop(t, c.options), c.request); got != c.want {
+		if got := callEchoService(shopFilter(t, c.options), c.request); got != c.want {
 			t.Errorf("%s with {%s}:\n got %s\nwant %s", c.request, c.options, got, c.want)
 		}
 	}
 }
 
-func TestAnswers(t *testing.T) {
+func TestResponseTranscoding(t *testing.T) {
 	const convert = `"convert_grpc_status": true`
 	missing := []string{"grpc-status", "5", "grpc-message", "no%20item"}
-	detailed := []string{"grpc-status", "5", statusDetails, base64.RawStdEncoding.EncodeToString([]byte("\x08\x05\x12\x01x"))}
+	detailed := []string{"grpc-status", "5", statusDetailsHeader, base64.RawStdEncoding.EncodeToString([]byte("\x08\x05\x12\x01x"))}
 	for _, c := range []struct {
 		options, path string
 		body          []byte
@@ -186,18 +186,18 @@ func TestAnswers(t *testing.T) {
 		{"", "/items/a", nil, missing, "404 application/grpc "},
 		{convert, "/items/a", nil, missing, `404 application/json {"code":5,"message":"no item"}`},
 		{convert, "/items/a", []byte{}, detailed, `404 application/json {"code":5,"message":"x"}`},
-		{convert, "/items/a", make([]byte, frameHead), missing, "404 application/json {}"},
-		{"", "/items/a", make([]byte, frameHead), nil, "503 application/json {}"},
+		{convert, "/items/a", make([]byte, frameHeaderLen), missing, "404 application/json {}"},
+		{"", "/items/a", make([]byte, frameHeaderLen), nil, "503 application/json {}"},
 		{"", "/items/a", []byte{0, 0, 0, 0, 9}, missing, "502"},
 		{"", "/items/a", []byte{1, 0, 0, 0, 0}, missing, "502"},
 		{"", "/talk/a", nil, missing, "404 application/json "},
 		{"", "/talk/a", nil, []string{"grpc-status", "0"}, "200 application/json []"},
 		{"", "/talk/a", []byte{0, 0, 0, 0, 9}, missing, "cut off"},
-		{"", "/talk/a", binary.BigEndian.AppendUint32([]byte{0}, 2*maxMessage), missing, "cut off"},
+		{"", "/talk/a", binary.BigEndian.AppendUint32([]byte{0}, 2*defaultMaxMessageBytes), missing, "cut off"},
 	} {
-		f, x := shop(t, c.options), New(map[string]string{"/items/a": "GET", "/talk/a": "POST"}[c.path], c.path)
+		f, x := shopFilter(t, c.options), New(map[string]string{"/items/a": "GET", "/talk/a": "POST"}[c.path], c.path)
 		f.Request(x)
-		if got := answered(f, x, c.body, c.fields...); got != c.want {
+		if got := simulateResponse(f, x, c.body, c.fields...); got != c.want {
 			t.Errorf("%s %q %q with {%s}: %s, want %s", c.path, c.body, c.fields, c.options, got, c.want)
 		}
 	}
@@ -208,15 +208,15 @@ func FuzzCall(f *testing.F) {
 	for _, seed := range []string{"GET /items/a?inside.inside.tags=%2&lasts=1s", `PUT /items/a {"inside": {"size": 1}}`, `POST /talk/a [{"id": "\""}, {}]`, "GET /files/a/meta"} {
 		f.Add(seed)
 	}
-	transcoder := shop(f, "")
+	transcoder := shopFilter(f, "")
 	f.Fuzz(func(t *testing.T, request string) {
-		if got := echoed(transcoder, request); strings.HasSuffix(got, " cut off") && !strings.HasPrefix(got, "Raw") {
+		if got := callEchoService(transcoder, request); strings.HasSuffix(got, " cut off") && !strings.HasPrefix(got, "Raw") {
 			t.Error(got)
 		}
 	})
 }
 
-func TestTemplates(t *testing.T) {
+func TestInvalidTemplatesAreRejected(t *testing.T) {
 	for _, text := range []string{"items", "/{id", "/{id}x", "/a//b", "/**/**", "/{a={b}}", "/{a=}"} {
 		if _, err := parseTemplate(text); err == nil {
 			t.Errorf("%s is taken", text)
@@ -224,18 +224,18 @@ func TestTemplates(t *testing.T) {
 	}
 }
 
-func TestConfigurations(t *testing.T) {
-	good := descriptors(t)
-	for why, c := range map[string]*transcoderv3.GrpcJsonTranscoder{
+func TestConfigErrorsAndNotes(t *testing.T) {
+	good := shopDescriptors(t)
+	for want, c := range map[string]*transcoderv3.GrpcJsonTranscoder{
 		"reading a file is not supported": {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptor{ProtoDescriptor: "/a"}},
 		`"a.Other"`:                       {Services: []string{"a.Other"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good}},
 		"proto_descriptor_bin":            {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]}},
 	} {
-		if _, err := HTTP().New("a", c); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("%v, want a word about %s", err, why)
+		if _, err := HTTP().New("a", c); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%v, want a word about %s", err, want)
 		}
 	}
-	if notes := Notes(shop(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
+	if notes := Notes(shopFilter(t, `"capture_unknown_query_parameters": true`)); len(notes) != 1 {
 		t.Error(notes)
 	}
 }

@@ -29,10 +29,10 @@ const defaultPartSize = 2 << 10
 
 // codec reads and writes messages as JSON.
 type codec struct {
-	read    protojson.UnmarshalOptions
-	write   protojson.MarshalOptions
-	indents bool
-	anyCase bool // of the names of enums
+	unmarshalOptions     protojson.UnmarshalOptions
+	marshalOptions       protojson.MarshalOptions
+	addWhitespace        bool
+	caseInsensitiveEnums bool // of the names of enums
 	// partSize is the size in bytes above which a message is converted in parts.
 	partSize int
 }
@@ -40,27 +40,27 @@ type codec struct {
 func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) codec {
 	p, types := c.GetPrintOptions(), dynamicpb.NewTypes(files)
 	return codec{
-		read: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxDepth},
-		write: protojson.MarshalOptions{
+		unmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true, Resolver: types, RecursionLimit: maxDepth},
+		marshalOptions: protojson.MarshalOptions{
 			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(), EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
 		},
-		indents: p.GetAddWhitespace(), anyCase: c.GetCaseInsensitiveEnumParsing(), partSize: defaultPartSize,
+		addWhitespace: p.GetAddWhitespace(), caseInsensitiveEnums: c.GetCaseInsensitiveEnumParsing(), partSize: defaultPartSize,
 	}
 }
 
 // print returns a message as JSON, spelled as Envoy does it. Package protojson varies its spaces on purpose.
-func (c *codec) print(m proto.Message) ([]byte, error) {
-	text, err := c.write.Marshal(m)
+func (c *codec) formatMessage(m proto.Message) ([]byte, error) {
+	text, err := c.marshalOptions.Marshal(m)
 	if err != nil {
 		return nil, err
 	}
-	return c.format(text)
+	return c.formatJSON(text)
 }
 
 // format applies Envoy's whitespace and escapes to JSON text.
-func (c *codec) format(text []byte) (_ []byte, err error) {
+func (c *codec) formatJSON(text []byte) (_ []byte, err error) {
 	var out bytes.Buffer
-	if c.indents {
+	if c.addWhitespace {
 		err = json.Indent(&out, text, "", " ")
 		out.WriteByte('\n')
 	} else {
@@ -73,7 +73,7 @@ func (c *codec) format(text []byte) (_ []byte, err error) {
 }
 
 // parse reads JSON into a field of m; without one, into m.
-func (c *codec) parse(text []byte, m proto.Message, into fieldPath) error {
+func (c *codec) parseJSON(text []byte, m proto.Message, into fieldPath) error {
 	if !utf8.Valid(text) {
 		return errors.New("the body is not UTF-8")
 	}
@@ -89,31 +89,31 @@ func (c *codec) parse(text []byte, m proto.Message, into fieldPath) error {
 	for _, f := range slices.Backward(into) {
 		tree = map[string]any{string(f.Name()): tree}
 	}
-	if err := c.tidy(tree, m.ProtoReflect().Descriptor()); err != nil {
+	if err := c.normalize(tree, m.ProtoReflect().Descriptor()); err != nil {
 		return err
 	}
 	text, err := json.Marshal(tree)
 	if err != nil {
 		return err
 	}
-	return c.read.Unmarshal(text, m)
+	return c.unmarshalOptions.Unmarshal(text, m)
 }
 
 // tidy makes what Envoy takes for a message what package protojson takes: a single value for a list, a truth in quotes, an enum in another spelling.
 // What is wrong beyond that is for protojson to find.
-func (c *codec) tidy(tree any, d protoreflect.MessageDescriptor) (err error) {
+func (c *codec) normalize(tree any, d protoreflect.MessageDescriptor) (err error) {
 	object, _ := tree.(map[string]any)
 	if d.ParentFile().Package() == "google.protobuf" { // they have forms of their own
 		return nil
 	}
 	for name, v := range object {
-		f := named(d, name)
+		f := fieldByName(d, name)
 		switch {
 		case f == nil || v == nil:
 		case f.IsMap():
 			entries, _ := v.(map[string]any)
-			for key, one := range entries {
-				if entries[key], err = c.tidyValue(one, f.MapValue()); err != nil {
+			for key, item := range entries {
+				if entries[key], err = c.normalizeValue(item, f.MapValue()); err != nil {
 					return err
 				}
 			}
@@ -123,13 +123,13 @@ func (c *codec) tidy(tree any, d protoreflect.MessageDescriptor) (err error) {
 				list = []any{v}
 				object[name] = list
 			}
-			for i, one := range list {
-				if list[i], err = c.tidyValue(one, f); err != nil {
+			for i, item := range list {
+				if list[i], err = c.normalizeValue(item, f); err != nil {
 					return err
 				}
 			}
 		default:
-			if object[name], err = c.tidyValue(v, f); err != nil {
+			if object[name], err = c.normalizeValue(v, f); err != nil {
 				return err
 			}
 		}
@@ -137,12 +137,12 @@ func (c *codec) tidy(tree any, d protoreflect.MessageDescriptor) (err error) {
 	return nil
 }
 
-func (c *codec) tidyValue(v any, f protoreflect.FieldDescriptor) (any, error) {
+func (c *codec) normalizeValue(v any, f protoreflect.FieldDescriptor) (any, error) {
 	switch text, isText := v.(string); {
 	case f.Message() != nil:
-		return v, c.tidy(v, f.Message())
+		return v, c.normalize(v, f.Message())
 	case isText && f.Enum() != nil:
-		return c.enum(f.Enum(), text)
+		return c.parseEnum(f.Enum(), text)
 	case isText && f.Kind() == protoreflect.BoolKind:
 		return strconv.ParseBool(text)
 	}
@@ -150,9 +150,9 @@ func (c *codec) tidyValue(v any, f protoreflect.FieldDescriptor) (any, error) {
 }
 
 // enum reads the name of a value, or its number.
-func (c *codec) enum(d protoreflect.EnumDescriptor, text string) (protoreflect.EnumNumber, error) {
+func (c *codec) parseEnum(d protoreflect.EnumDescriptor, text string) (protoreflect.EnumNumber, error) {
 	v := d.Values().ByName(protoreflect.Name(text))
-	if v == nil && c.anyCase {
+	if v == nil && c.caseInsensitiveEnums {
 		v = d.Values().ByName(protoreflect.Name(strings.ToUpper(strings.ReplaceAll(text, "-", "_"))))
 	}
 	if v != nil {

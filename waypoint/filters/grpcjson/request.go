@@ -20,65 +20,65 @@ import (
 )
 
 // meant returns the call that a request means, or its refusal. Neither: it passes as it is.
-func (t *transcoder) meant(h *message.Head) (*call, *filter.Reply) {
+func (t *transcoder) matchRequest(h *message.Head) (*transcodedCall, *filter.Reply) {
 	strict := t.options.GetRequestValidationOptions()
 	path, query, _ := strings.Cut(h.Path, "?")
 	r, segments := t.rules.find(h.Method, path, t.options.GetMatchUnregisteredCustomVerb())
 	if r == nil {
 		if strict.GetRejectUnknownMethod() {
-			return nil, refusal(http.StatusNotFound, "early_grpc_json_transcode_failure{NOT_FOUND}", "Could not resolve "+path+" to a method.")
+			return nil, rejectionReply(http.StatusNotFound, "early_grpc_json_transcode_failure{NOT_FOUND}", "Could not resolve "+path+" to a method.")
 		}
 		return nil, nil
 	}
-	bindings, err := t.bindings(r, segments, query)
+	bindings, err := t.parseBindings(r, segments, query)
 	switch {
 	case err == nil:
-		return &call{transcoder: t, rule: r, bindings: bindings}, nil
+		return &transcodedCall{transcoder: t, httpRule: r, bindings: bindings}, nil
 	case strict.GetRejectUnknownQueryParameters():
-		return nil, refusal(http.StatusBadRequest, "early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+		return nil, rejectionReply(http.StatusBadRequest, "early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
 	}
 	return nil, nil
 }
 
-func refusal(status int, details, text string) *filter.Reply {
-	return &filter.Reply{Status: status, Body: text, Details: details, Cause: failures.BadRequest, Why: text}
+func rejectionReply(status int, details, text string) *filter.Reply {
+	return &filter.Reply{Status: status, Body: text, Details: details, Cause: failures.BadRequest, Reason: text}
 }
 
 // mistake is the answer to a request of which no message can be made.
-func mistake(err error) *filter.Reply {
+func encodeErrorReply(err error) *filter.Reply {
 	if errors.Is(err, filter.ErrNoMemory) {
-		return noMemory()
+		return noMemoryReply()
 	}
-	return refusal(http.StatusBadRequest, "grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+	return rejectionReply(http.StatusBadRequest, "grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
 }
 
-func noMemory() *filter.Reply {
-	return new(callout.NoMemory("not enough memory for the gRPC-JSON transcoder to convert the message"))
+func noMemoryReply() *filter.Reply {
+	return new(callout.NoMemoryReply("not enough memory for the gRPC-JSON transcoder to convert the message"))
 }
 
-func requestTooLong() *filter.Reply {
-	return refusal(http.StatusRequestEntityTooLarge, "grpc_json_transcode_failure{request_buffer_size_limit_reached}",
+func requestTooLargeReply() *filter.Reply {
+	return rejectionReply(http.StatusRequestEntityTooLarge, "grpc_json_transcode_failure{request_buffer_size_limit_reached}",
 		"Request rejected because the transcoder's internal buffer size exceeds the configured limit.")
 }
 
 // request makes the request one of gRPC.
-func (c *call) request(x *filter.Exchange) filter.Action {
+func (c *transcodedCall) transcodeRequest(x *filter.Exchange) filter.Action {
 	h := x.Request
 	contentType := strings.Clone(h.Fields.Value(header.ContentType)) // a body that passes outlasts the head
 	if c.method.IsStreamingClient() && x.HasBody() {
-		x.PassBody(&list{call: c, contentType: contentType, memory: x.Reserve()})
+		x.AddBodyFilter(&requestStream{transcodedCall: c, contentType: contentType, memory: x.Reserve()})
 	} else {
-		body, complete, err := x.ReadBody(c.longestRequest + 1) // one byte more tells a body that is too long
+		body, complete, err := x.ReadBody(c.maxRequestBytes + 1) // one byte more tells a body that is too long
 		switch {
 		case err != nil:
 			return filter.Abandon
-		case !complete || len(body) > c.longestRequest:
-			return x.Reply(*requestTooLong())
+		case !complete || len(body) > c.maxRequestBytes:
+			return x.Reply(*requestTooLargeReply())
 		}
 		memory := x.Reserve()
 		frame, err := c.appendMessage(nil, body, contentType, true, memory)
 		if err != nil {
-			return x.Reply(*mistake(err))
+			return x.Reply(*encodeErrorReply(err))
 		}
 		memory.Resize(cap(frame))
 		x.SetBody(frame)
@@ -88,7 +88,7 @@ func (c *call) request(x *filter.Exchange) filter.Action {
 	h.Fields.SetName("te", "trailers")
 	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
 	h.Fields.SetName("x-envoy-original-method", h.Method)
-	h.Method, h.Path = http.MethodPost, c.path
+	h.Method, h.Path = http.MethodPost, c.grpcPath
 	if !c.options.GetMatchIncomingRequestRoute() {
 		x.ClearRoute()
 	}
@@ -96,10 +96,10 @@ func (c *call) request(x *filter.Exchange) filter.Action {
 }
 
 // frameHead is how many bytes gRPC puts before a message: whether it is compressed, and its length.
-const frameHead = 5
+const frameHeaderLen = 5
 
 // appendMessage appends the frame of the message that a body is. Path and query are for the first one of a call.
-func (c *call) appendMessage(out, body []byte, contentType string, first bool, memory *filter.Reservation) ([]byte, error) {
+func (c *transcodedCall) appendMessage(out, body []byte, contentType string, first bool, memory *filter.Reservation) ([]byte, error) {
 	m := dynamicpb.NewMessage(c.method.Input())
 	// large holds the encoded fields of a large body that are not in m.
 	var large []byte
@@ -108,12 +108,12 @@ func (c *call) appendMessage(out, body []byte, contentType string, first bool, m
 	}
 	switch {
 	case len(body) == 0:
-	case c.rawIn:
-		raw := c.into.enter(m)
+	case c.rawRequest:
+		raw := c.requestBodyField.mutableMessage(m)
 		fields := raw.Descriptor().Fields()
-		raw.Set(fields.ByName(rawData), protoreflect.ValueOfBytes(body))
+		raw.Set(fields.ByName(httpBodyDataField), protoreflect.ValueOfBytes(body))
 		if first {
-			raw.Set(fields.ByName(rawType), protoreflect.ValueOfString(contentType))
+			raw.Set(fields.ByName(httpBodyTypeField), protoreflect.ValueOfString(contentType))
 		}
 	case len(body) > c.partSize:
 		var err error
@@ -121,17 +121,17 @@ func (c *call) appendMessage(out, body []byte, contentType string, first bool, m
 			return nil, err
 		}
 	case len(bytes.TrimSpace(body)) > 0:
-		if err := c.parse(body, m, c.into); err != nil {
+		if err := c.parseJSON(body, m, c.requestBodyField); err != nil {
 			return nil, err
 		}
 	}
 	if first {
-		if err := c.bind(m); err != nil {
+		if err := c.applyBindings(m); err != nil {
 			return nil, err
 		}
 	}
 	size := len(large) + proto.Size(m)
-	out = slices.Grow(out, frameHead+size)
+	out = slices.Grow(out, frameHeaderLen+size)
 	out = binary.BigEndian.AppendUint32(append(out, 0), uint32(size)) //nolint:gosec // The body's size is limited.
 	return proto.MarshalOptions{Deterministic: true, AllowPartial: large != nil}.MarshalAppend(append(out, large...), m)
 }

@@ -14,26 +14,26 @@ import (
 )
 
 // rule is one way to call a method.
-type rule struct {
+type httpRule struct {
 	method     protoreflect.MethodDescriptor
-	path       string // of the method, for gRPC
+	grpcPath   string // of the method, for gRPC
 	httpMethod string // "*": any
-	template
+	pathTemplate
 
 	// into and from are the fields that the bodies of request and answer are; none: the whole message.
-	into, from fieldPath
+	requestBodyField, responseBodyField fieldPath
 	// rawIn and rawOut: these are a google.api.HttpBody, which is bytes of any type.
-	rawIn, rawOut bool
+	rawRequest, rawResponse bool
 }
 
 // rules are those of all services, in the order in which they are tried.
-type rules struct {
-	all   []*rule
+type ruleSet struct {
+	all   []*httpRule
 	verbs map[string]bool
 }
 
 // read takes the rules of the services. automatic: a method without one is POST /package.Service/Method.
-func (rs *rules) read(files *protoregistry.Files, services []string, automatic bool) error {
+func (rs *ruleSet) load(files *protoregistry.Files, services []string, autoMapping bool) error {
 	rs.verbs = map[string]bool{}
 	for _, name := range services {
 		d, err := files.FindDescriptorByName(protoreflect.FullName(name))
@@ -44,40 +44,40 @@ func (rs *rules) read(files *protoregistry.Files, services []string, automatic b
 		for i := range s.Methods().Len() {
 			m := s.Methods().Get(i)
 			path := "/" + name + "/" + string(m.Name())
-			given, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
-			if given == nil && automatic {
-				given = &annotations.HttpRule{Body: "*", Pattern: &annotations.HttpRule_Post{Post: path}}
+			annotation, _ := proto.GetExtension(m.Options(), annotations.E_Http).(*annotations.HttpRule)
+			if annotation == nil && autoMapping {
+				annotation = &annotations.HttpRule{Body: "*", Pattern: &annotations.HttpRule_Post{Post: path}}
 			}
-			if err := rs.add(m, path, given); err != nil {
+			if err := rs.add(m, path, annotation); err != nil {
 				return fmt.Errorf("proto_descriptor_bin: method %s: %w", m.FullName(), err)
 			}
 		}
 	}
-	slices.SortStableFunc(rs.all, func(a, b *rule) int {
-		return cmp.Or(slices.Compare(a.ranks(), b.ranks()), strings.Compare(b.httpMethod, a.httpMethod)) // "*" after the names
+	slices.SortStableFunc(rs.all, func(a, b *httpRule) int {
+		return cmp.Or(slices.Compare(a.sortKey(), b.sortKey()), strings.Compare(b.httpMethod, a.httpMethod)) // "*" after the names
 	})
 	return nil
 }
 
-func (rs *rules) add(m protoreflect.MethodDescriptor, path string, given *annotations.HttpRule) error {
-	if httpMethod, text := pattern(given); text != "" {
-		r := &rule{method: m, path: path, httpMethod: httpMethod}
+func (rs *ruleSet) add(m protoreflect.MethodDescriptor, path string, annotation *annotations.HttpRule) error {
+	if httpMethod, text := rulePattern(annotation); text != "" {
+		r := &httpRule{method: m, grpcPath: path, httpMethod: httpMethod}
 		var err error
-		if r.template, err = parseTemplate(text); err != nil {
+		if r.pathTemplate, err = parseTemplate(text); err != nil {
 			return fmt.Errorf("%s: %w", text, err)
 		}
-		if r.into, r.rawIn, err = bodyField(m.Input(), given.GetBody()); err != nil {
+		if r.requestBodyField, r.rawRequest, err = resolveBodyField(m.Input(), annotation.GetBody()); err != nil {
 			return fmt.Errorf("body: %w", err)
 		}
-		if r.from, r.rawOut, err = bodyField(m.Output(), given.GetResponseBody()); err != nil {
+		if r.responseBodyField, r.rawResponse, err = resolveBodyField(m.Output(), annotation.GetResponseBody()); err != nil {
 			return fmt.Errorf("response_body: %w", err)
 		}
-		if len(r.from) > 0 && !isMessage(r.from.last()) {
-			return fmt.Errorf("response_body: %s is not a message field", given.GetResponseBody())
+		if len(r.responseBodyField) > 0 && !isSingularMessage(r.responseBodyField.last()) {
+			return fmt.Errorf("response_body: %s is not a message field", annotation.GetResponseBody())
 		}
 		rs.all, rs.verbs[r.verb] = append(rs.all, r), true
 	}
-	for _, more := range given.GetAdditionalBindings() {
+	for _, more := range annotation.GetAdditionalBindings() {
 		if err := rs.add(m, path, more); err != nil {
 			return err
 		}
@@ -86,7 +86,7 @@ func (rs *rules) add(m protoreflect.MethodDescriptor, path string, given *annota
 }
 
 // pattern is the method of HTTP and the path that a rule is for.
-func pattern(r *annotations.HttpRule) (method, path string) {
+func rulePattern(r *annotations.HttpRule) (method, path string) {
 	switch p := r.GetPattern().(type) {
 	case *annotations.HttpRule_Get:
 		return http.MethodGet, p.Get
@@ -103,9 +103,9 @@ func pattern(r *annotations.HttpRule) (method, path string) {
 }
 
 // bodyField finds the field of a message that a rule names as a body.
-func bodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, raw bool, err error) {
+func resolveBodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, raw bool, err error) {
 	if name != "" && name != "*" {
-		if path, err = findField(d, name); err != nil || !isMessage(path.last()) {
+		if path, err = parseFieldPath(d, name); err != nil || !isSingularMessage(path.last()) {
 			return path, false, err
 		}
 		d = path.last().Message()
@@ -114,17 +114,17 @@ func bodyField(d protoreflect.MessageDescriptor, name string) (path fieldPath, r
 		f := d.Fields().ByName(name)
 		return f != nil && f.Kind() == k && !f.IsList()
 	}
-	return path, d.FullName() == "google.api.HttpBody" && is(rawType, protoreflect.StringKind) && is(rawData, protoreflect.BytesKind), nil
+	return path, d.FullName() == "google.api.HttpBody" && is(httpBodyTypeField, protoreflect.StringKind) && is(httpBodyDataField, protoreflect.BytesKind), nil
 }
 
 // The fields of a google.api.HttpBody.
 const (
-	rawType = "content_type"
-	rawData = "data"
+	httpBodyTypeField = "content_type"
+	httpBodyDataField = "data"
 )
 
 // find returns the rule for a path without its query, and the path's segments. anyVerb: a colon in the last one begins a verb even if no rule has that.
-func (rs *rules) find(method, path string, anyVerb bool) (*rule, []string) {
+func (rs *ruleSet) find(method, path string, anyVerb bool) (*httpRule, []string) {
 	verb := ""
 	if i := strings.LastIndexByte(path, ':'); i > strings.LastIndexByte(path, '/') && i+1 < len(path) && (anyVerb || rs.verbs[path[i+1:]]) {
 		path, verb = path[:i], path[i+1:]

@@ -13,13 +13,13 @@ import (
 
 // elements yields the elements of a JSON array, or the members of an object in
 // the form "name": value. text must be valid JSON without surrounding whitespace.
-func elements(text []byte) iter.Seq[[]byte] {
+func jsonElements(text []byte) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		depth, start := 0, 1
 		for i := 1; i < len(text); i++ {
 			switch c := text[i]; {
 			case c == '"':
-				i += stringLength(text[i:]) - 1
+				i += jsonStringLen(text[i:]) - 1
 			case c == '{' || c == '[':
 				depth++
 			case depth > 0 && (c == '}' || c == ']'):
@@ -36,7 +36,7 @@ func elements(text []byte) iter.Seq[[]byte] {
 
 // stringLength returns the length of the JSON string at the start of text,
 // including its quotes.
-func stringLength(text []byte) int {
+func jsonStringLen(text []byte) int {
 	i := 1
 	for ; text[i] != '"'; i++ {
 		if text[i] == '\\' {
@@ -48,7 +48,7 @@ func stringLength(text []byte) int {
 
 // splitMember returns the quoted name and the value of an object's member.
 func splitMember(member []byte) (name, value []byte) {
-	n := stringLength(member)
+	n := jsonStringLen(member)
 	return member[:n], bytes.TrimLeft(member[n:], ": \t\r\n")
 }
 
@@ -102,8 +102,8 @@ func isWellKnown(d protoreflect.MessageDescriptor) bool {
 
 // Memory per byte of input, for data that is converted in one step.
 const (
-	scalarCost    = 8
-	structureCost = 100
+	scalarCostPerByte    = 8
+	structureCostPerByte = 100
 )
 
 // withMemory calls f while cost more bytes are reserved.

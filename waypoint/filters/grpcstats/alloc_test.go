@@ -13,14 +13,14 @@ import (
 func TestDoesNotAllocate(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")
-	b := messages(10)
+	b := grpcFrames(10)
 	if n := testing.AllocsPerRun(1000, func() {
 		f.Request(x)
-		life := LifeOf(x)
-		if _, err := life.Bodies[0].Data(b, nil); err != nil {
+		callbacks := CallbacksOf(x)
+		if _, err := callbacks.BodyFilters[0].Data(b, nil); err != nil {
 			t.Error(err)
 		}
-		life.Bodies = life.Bodies[:0]
+		callbacks.BodyFilters = callbacks.BodyFilters[:0]
 		f.(filter.Finisher).Finish(x)
 	}); n != 0 {
 		t.Errorf("%v allocations", n)

@@ -27,7 +27,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
+	return filter.NewCompiler(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}
 		for _, field := range []struct {
 			name  string
@@ -39,11 +39,11 @@ func HTTP() filter.Compiler[filter.HTTP] {
 			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
 		} {
 			if field.isSet {
-				f.Noted = append(f.Noted, field.name+": per-method gRPC counters are not supported")
+				f.NoteList = append(f.NoteList, field.name+": per-method gRPC counters are not supported")
 			}
 		}
 		if !c.GetEmitFilterState() {
-			return &filter.Inert{Named: name, Noted: f.Noted}, nil // its counts would go nowhere, so it does not see bodies
+			return &filter.Noop{Named: name, NoteList: f.NoteList}, nil // its counts would go nowhere, so it does not see bodies
 		}
 		return f, nil
 	})
@@ -51,17 +51,17 @@ func HTTP() filter.Compiler[filter.HTTP] {
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
+	filter.NoteList
 }
 
 // counter is the state of one request. The two directions belong to a goroutine each.
-type counter struct {
-	messages          filter.Messages
-	request, response frames
+type callState struct {
+	messages          filter.MessageCounts
+	request, response frameCounter
 }
 
-var counters = sync.Pool{New: func() any {
-	c := &counter{}
+var callStatePool = sync.Pool{New: func() any {
+	c := &callState{}
 	c.request.begun, c.response.begun = &c.messages.Requests, &c.messages.Responses
 	return c
 }}
@@ -69,66 +69,66 @@ var counters = sync.Pool{New: func() any {
 // Request begins to count if the request is gRPC: its messages, and with Response those of the answer.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Record.GRPC {
-		c := counters.Get().(*counter)
-		x.Messages = &c.messages
+		c := callStatePool.Get().(*callState)
+		x.GRPCMessages = &c.messages
 		x.SetLocal(f, c)
-		x.PassBody(&c.request)
+		x.AddBodyFilter(&c.request)
 	}
 	return filter.Continue
 }
 
 // Response counts only what is gRPC: the answer may be an error page of a server in between.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if c, ok := x.Local(f).(*counter); ok && strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
-		x.PassBody(&c.response)
+	if c, ok := x.Local(f).(*callState); ok && strings.HasPrefix(x.Response.Fields.Value(header.ContentType), "application/grpc") {
+		x.AddBodyFilter(&c.response)
 	}
 }
 
 // Finish writes the totals.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	c, ok := x.Local(f).(*counter)
+	c, ok := x.Local(f).(*callState)
 	if !ok {
 		return
 	}
 	x.Record.RequestMessages, x.Record.ResponseMessages = c.messages.Requests.Load(), c.messages.Responses.Load()
 	x.SetLocal(f, nil)
-	x.Messages = nil
-	c.messages.Use.Add(1)
+	x.GRPCMessages = nil
+	c.messages.Generation.Add(1)
 	c.messages.Requests.Store(0)
 	c.messages.Responses.Store(0)
 	c.request.reset()
 	c.response.reset()
-	counters.Put(c)
+	callStatePool.Put(c)
 }
 
 // frames is a [filter.Body] that counts the gRPC frames that begin in it.
-type frames struct {
-	begun *atomic.Uint64
-	head  [5]byte
-	have  int    // bytes of head
-	skip  uint32 // bytes of the message still to come
+type frameCounter struct {
+	begun     *atomic.Uint64
+	head      [5]byte
+	prefixLen int    // bytes of head
+	remaining uint32 // bytes of the message still to come
 }
 
-func (f *frames) reset() { f.have, f.skip = 0, 0 }
+func (f *frameCounter) reset() { f.prefixLen, f.remaining = 0, 0 }
 
 // Data counts, and changes nothing.
-func (f *frames) Data(body []byte, _ *header.Fields) ([]byte, error) {
+func (f *frameCounter) Data(body []byte, _ *header.Fields) ([]byte, error) {
 	begun := uint64(0)
 	for p := body; len(p) > 0; {
-		if f.skip > 0 {
-			n := min(uint32(min(len(p), 1<<30)), f.skip)
-			f.skip -= n
+		if f.remaining > 0 {
+			n := min(uint32(min(len(p), 1<<30)), f.remaining)
+			f.remaining -= n
 			p = p[n:]
 			continue
 		}
-		if f.have == 0 {
+		if f.prefixLen == 0 {
 			begun++
 		}
-		n := copy(f.head[f.have:], p)
-		f.have += n
+		n := copy(f.head[f.prefixLen:], p)
+		f.prefixLen += n
 		p = p[n:]
-		if f.have == len(f.head) {
-			f.skip, f.have = binary.BigEndian.Uint32(f.head[1:]), 0
+		if f.prefixLen == len(f.head) {
+			f.remaining, f.prefixLen = binary.BigEndian.Uint32(f.head[1:]), 0
 		}
 	}
 	if begun > 0 {

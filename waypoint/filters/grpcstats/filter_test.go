@@ -18,11 +18,11 @@ import (
 
 func compile(t *testing.T, config string) filter.HTTP {
 	t.Helper()
-	return Build(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats", Parse(t, &grpcstatsv3.FilterConfig{}, config))
+	return MustCompile(t, grpcstats.HTTP(), "envoy.filters.http.grpc_stats", ParseJSON(t, &grpcstatsv3.FilterConfig{}, config))
 }
 
 // messages are gRPC frames of the given sizes.
-func messages(sizes ...int) (b []byte) {
+func grpcFrames(sizes ...int) (b []byte) {
 	for _, n := range sizes {
 		b = append(b, 0)
 		b = binary.BigEndian.AppendUint32(b, uint32(n))
@@ -31,50 +31,50 @@ func messages(sizes ...int) (b []byte) {
 	return b
 }
 
-func TestCounts(t *testing.T) {
+func TestCountsMessagesAcrossChunks(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true,"stats_for_all_methods":false}`)
 	if len(Notes(f)) != 0 {
 		t.Errorf("notes %q", Notes(f))
 	}
-	for _, piece := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
+	for _, chunkSize := range []int{1, 2, 4, 5, 6, 7, 100, 1 << 20} {
 		x := New("POST", "/s/m", "content-type: application/grpc+proto")
 		f.Request(x)
-		request, response := messages(0, 0, 3, 1000, 5), messages(70000, 0)
+		request, response := grpcFrames(0, 0, 3, 1000, 5), grpcFrames(70000, 0)
 		var both sync.WaitGroup // as in life: each direction has its goroutine
-		toEndpoint, toClient := bodies(f, x)
-		both.Go(func() { pass(t, toEndpoint, request, piece) })
-		both.Go(func() { pass(t, toClient, response, piece) })
+		toEndpoint, toClient := bodyFilters(f, x)
+		both.Go(func() { feedChunks(t, toEndpoint, request, chunkSize) })
+		both.Go(func() { feedChunks(t, toClient, response, chunkSize) })
 		both.Wait()
-		if q, r := x.Messages.Requests.Load(), x.Messages.Responses.Load(); q != 5 || r != 2 {
-			t.Errorf("in pieces of %d: %d requests, %d responses so far", piece, q, r)
+		if q, r := x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load(); q != 5 || r != 2 {
+			t.Errorf("in pieces of %d: %d requests, %d responses so far", chunkSize, q, r)
 		}
 		f.(filter.Finisher).Finish(x)
 		if q, r := x.Record.RequestMessages, x.Record.ResponseMessages; q != 5 || r != 2 {
-			t.Errorf("in pieces of %d: %d requests, %d responses", piece, q, r)
+			t.Errorf("in pieces of %d: %d requests, %d responses", chunkSize, q, r)
 		}
-		if x.Messages != nil || x.Local(f) != nil {
+		if x.GRPCMessages != nil || x.Local(f) != nil {
 			t.Error("Finish leaves something behind")
 		}
 	}
 }
 
 // bodies are what the filter names for a request that it has seen, and for its answer.
-func bodies(f filter.HTTP, x *filter.Exchange) (request, response []filter.Body) {
-	life := LifeOf(x)
-	request, life.Bodies = life.Bodies, nil
+func bodyFilters(f filter.HTTP, x *filter.Exchange) (request, response []filter.BodyFilter) {
+	callbacks := CallbacksOf(x)
+	request, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	if x.Response == nil {
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, "application/grpc")
 	}
 	f.(filter.Responder).Response(x)
-	response, life.Bodies = life.Bodies, nil
+	response, callbacks.BodyFilters = callbacks.BodyFilters, nil
 	return request, response
 }
 
 // pass sends text through in pieces of n bytes.
-func pass(t *testing.T, through []filter.Body, text []byte, n int) {
-	for p := range slices.Chunk(text, n) {
-		for _, b := range through {
+func feedChunks(t *testing.T, filters []filter.BodyFilter, data []byte, n int) {
+	for p := range slices.Chunk(data, n) {
+		for _, b := range filters {
 			if out, err := b.Data(p, nil); err != nil || !bytes.Equal(out, p) {
 				t.Errorf("%q becomes %q (%v)", p, out, err)
 			}
@@ -82,12 +82,12 @@ func pass(t *testing.T, through []filter.Body, text []byte, n int) {
 	}
 }
 
-func TestACutOffMessageCounts(t *testing.T) {
+func TestTruncatedMessageIsCounted(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	request, _ := bodies(f, x)
-	pass(t, request, messages(3, 10)[:9], 100)
+	request, _ := bodyFilters(f, x)
+	feedChunks(t, request, grpcFrames(3, 10)[:9], 100)
 	f.(filter.Finisher).Finish(x)
 	if x.Record.RequestMessages != 2 {
 		t.Errorf("%d messages", x.Record.RequestMessages)
@@ -95,15 +95,15 @@ func TestACutOffMessageCounts(t *testing.T) {
 }
 
 // An application that does not speak gRPC answers with a page, in which there are no messages.
-func TestAPageIsNotCounted(t *testing.T) {
+func TestNonGRPCResponseIsNotCounted(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	for contentType, want := range map[string]uint64{"text/html": 0, "application/grpc+proto": 1} {
 		x := New("POST", "/s/m", "content-type: application/grpc")
 		f.Request(x)
 		x.Response = &message.Head{}
 		x.Response.Fields.Set(header.ContentType, contentType)
-		_, response := bodies(f, x)
-		pass(t, response, messages(3), 100)
+		_, response := bodyFilters(f, x)
+		feedChunks(t, response, grpcFrames(3), 100)
 		f.(filter.Finisher).Finish(x)
 		if x.Record.ResponseMessages != want {
 			t.Errorf("%s: %d messages, want %d", contentType, x.Record.ResponseMessages, want)
@@ -111,11 +111,11 @@ func TestAPageIsNotCounted(t *testing.T) {
 	}
 }
 
-func TestOthersAreNotCounted(t *testing.T) {
+func TestCountingRequiresGRPCAndFilterState(t *testing.T) {
 	f := compile(t, `{"emit_filter_state":true}`)
 	x := New("POST", "/s/m", "content-type: application/json")
 	f.Request(x)
-	if request, response := bodies(f, x); len(request)+len(response) > 0 {
+	if request, response := bodyFilters(f, x); len(request)+len(response) > 0 {
 		t.Error("the body of what is not gRPC is looked at")
 	}
 	f.(filter.Finisher).Finish(x)
@@ -124,7 +124,7 @@ func TestOthersAreNotCounted(t *testing.T) {
 	}
 	f = compile(t, `{"emit_filter_state":false,"stats_for_all_methods":true}`)
 	x = New("POST", "/s/m", "content-type: application/grpc")
-	if f.Request(x); len(LifeOf(x).Bodies) > 0 || len(Notes(f)) != 1 {
-		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(LifeOf(x).Bodies), Notes(f))
+	if f.Request(x); len(CallbacksOf(x).BodyFilters) > 0 || len(Notes(f)) != 1 {
+		t.Errorf("without emit_filter_state: sees %d bodies, notes %q", len(CallbacksOf(x).BodyFilters), Notes(f))
 	}
 }

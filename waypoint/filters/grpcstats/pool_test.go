@@ -8,13 +8,13 @@ import (
 )
 
 // The counter of one request begins the next one at nothing, in the middle of a message or not.
-func TestCounterIsClean(t *testing.T) {
+func TestPooledCallStateIsReset(t *testing.T) {
 	f := &httpFilter{Named: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
-	c := x.Local(f).(*counter)
-	pass := func(piece string) {
-		if _, err := Pass(x, nil, piece); err != nil {
+	c := x.Local(f).(*callState)
+	pass := func(chunk string) {
+		if _, err := RunBodyFilters(x, nil, chunk); err != nil {
 			t.Error(err)
 		}
 	}
@@ -24,16 +24,16 @@ func TestCounterIsClean(t *testing.T) {
 	f.Response(x)
 	pass("\x00\x00\x00")
 	f.Finish(x)
-	if x.Record.RequestMessages != 2 || x.Messages != nil || x.Local(f) != nil {
-		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.Messages, x.Local(f))
+	if x.Record.RequestMessages != 2 || x.GRPCMessages != nil || x.Local(f) != nil {
+		t.Errorf("%d messages; left in the exchange: %v, %v", x.Record.RequestMessages, x.GRPCMessages, x.Local(f))
 	}
-	c.messages.Use.Store(0) // it tells one use from the next
-	for _, direction := range []*frames{&c.request, &c.response} {
-		if left := Left(direction, "begun", "head"); len(left) > 0 { // have tells how much of head counts
-			t.Errorf("the next request finds %v", left)
+	c.messages.Generation.Store(0) // it tells one use from the next
+	for _, direction := range []*frameCounter{&c.request, &c.response} {
+		if dirty := DirtyFields(direction, "begun", "head"); len(dirty) > 0 { // have tells how much of head counts
+			t.Errorf("the next request finds %v", dirty)
 		}
 	}
-	if left := Left(&c.messages); len(left) > 0 {
-		t.Errorf("the next request finds %v", left)
+	if dirty := DirtyFields(&c.messages); len(dirty) > 0 {
+		t.Errorf("the next request finds %v", dirty)
 	}
 }

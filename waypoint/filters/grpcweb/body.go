@@ -8,36 +8,36 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-var strict = base64.StdEncoding.Strict()
+var strictBase64 = base64.StdEncoding.Strict()
 
 // decoder makes a gRPC body of one in base64. Clients may encode each of their messages by itself, so there may be padding in the middle.
-type decoder struct {
-	rest []byte // less than the four characters that make bytes
-	out  []byte
+type requestDecoder struct {
+	pending []byte // less than the four characters that make bytes
+	out     []byte
 }
 
 // Data decodes as many characters as are there.
-func (d *decoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+func (d *requestDecoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	d.out = d.out[:0]
-	if len(d.rest) > 0 { // the copy is of a few bytes, unless the client sends them so
-		p = append(d.rest, p...)
+	if len(d.pending) > 0 { // the copy is of a few bytes, unless the client sends them so
+		p = append(d.pending, p...)
 	}
-	whole := len(p) / 4 * 4
-	if trailers != nil && whole < len(p) {
-		return nil, refuse("grpc_base_64_decode_failed_bad_size")
+	alignedLen := len(p) / 4 * 4
+	if trailers != nil && alignedLen < len(p) {
+		return nil, invalidBase64Reply("grpc_base_64_decode_failed_bad_size")
 	}
-	for text := p[:whole]; len(text) > 0; {
+	for text := p[:alignedLen]; len(text) > 0; {
 		n := len(text)
 		if at := slices.Index(text, '='); at >= 0 {
 			n = at/4*4 + 4 // padding ends a group of four
 		}
 		var err error
-		if d.out, err = strict.AppendDecode(d.out, text[:n]); err != nil {
-			return nil, refuse("grpc_base_64_decode_failed")
+		if d.out, err = strictBase64.AppendDecode(d.out, text[:n]); err != nil {
+			return nil, invalidBase64Reply("grpc_base_64_decode_failed")
 		}
 		text = text[n:]
 	}
-	d.rest = append(d.rest[:0], p[whole:]...)
+	d.pending = append(d.pending[:0], p[alignedLen:]...)
 	return d.out, nil
 }
 
@@ -45,24 +45,24 @@ func (d *decoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 const trailerFlag = 0x80
 
 // encoder makes a gRPC-Web body of one that is gRPC: its trailers become the last frame. As text, each frame is encoded by itself.
-type encoder struct {
-	text bool
-	out  []byte
+type responseEncoder struct {
+	useBase64 bool
+	out       []byte
 
-	head [5]byte // of the frame that passes: flags, and the length of its message
-	have int     // bytes of head
-	left uint32  // bytes of the message still to come
-	odd  []byte  // up to two bytes, of which base64 makes no whole group
+	prefix    [5]byte // of the frame that passes: flags, and the length of its message
+	prefixLen int     // bytes of head
+	remaining uint32  // bytes of the message still to come
+	pending   []byte  // up to two bytes, of which base64 makes no whole group
 }
 
 // Data encodes, and adds the trailers at the end.
-func (e *encoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	if !e.text && trailers == nil {
+func (e *responseEncoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	if !e.useBase64 && trailers == nil {
 		return p, nil
 	}
 	e.out = e.out[:0]
-	if e.text {
-		e.frames(p)
+	if e.useBase64 {
+		e.encodeFrames(p)
 	} else {
 		e.out = append(e.out, p...)
 	}
@@ -77,8 +77,8 @@ func (e *encoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 		frame = append(frame, "\r\n"...)
 	}
 	trailers.Reset()
-	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.head))) //nolint:gosec // trailers are bounded
-	if e.text {
+	binary.BigEndian.PutUint32(frame[1:], uint32(len(frame)-len(e.prefix))) //nolint:gosec // trailers are bounded
+	if e.useBase64 {
 		e.out = base64.StdEncoding.AppendEncode(e.out, frame)
 	} else {
 		e.out = append(e.out, frame...)
@@ -87,24 +87,24 @@ func (e *encoder) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 }
 
 // frames encodes a piece, with padding where a frame ends.
-func (e *encoder) frames(p []byte) {
+func (e *responseEncoder) encodeFrames(p []byte) {
 	for len(p) > 0 {
 		var part []byte
-		if e.have < len(e.head) {
-			part = p[:min(len(p), len(e.head)-e.have)]
-			e.have += copy(e.head[e.have:], part)
-			e.left = binary.BigEndian.Uint32(e.head[1:])
+		if e.prefixLen < len(e.prefix) {
+			part = p[:min(len(p), len(e.prefix)-e.prefixLen)]
+			e.prefixLen += copy(e.prefix[e.prefixLen:], part)
+			e.remaining = binary.BigEndian.Uint32(e.prefix[1:])
 		} else {
-			part = p[:min(len(p), int(e.left))]
-			e.left -= uint32(len(part)) //nolint:gosec // no more than left
+			part = p[:min(len(p), int(e.remaining))]
+			e.remaining -= uint32(len(part)) //nolint:gosec // no more than left
 		}
 		p = p[len(part):]
-		e.odd = append(e.odd, part...)
-		n := len(e.odd) / 3 * 3
-		if e.have == len(e.head) && e.left == 0 {
-			n, e.have = len(e.odd), 0
+		e.pending = append(e.pending, part...)
+		n := len(e.pending) / 3 * 3
+		if e.prefixLen == len(e.prefix) && e.remaining == 0 {
+			n, e.prefixLen = len(e.pending), 0
 		}
-		e.out = base64.StdEncoding.AppendEncode(e.out, e.odd[:n])
-		e.odd = append(e.odd[:0], e.odd[n:]...)
+		e.out = base64.StdEncoding.AppendEncode(e.out, e.pending[:n])
+		e.pending = append(e.pending[:0], e.pending[n:]...)
 	}
 }

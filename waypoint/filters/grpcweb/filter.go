@@ -28,20 +28,20 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
+	return filter.NewCompiler(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
 }
 
 const (
-	typeBinary = "application/grpc-web+proto"
-	typeText   = "application/grpc-web-text+proto"
+	contentTypeBinary = "application/grpc-web+proto"
+	contentTypeText   = "application/grpc-web-text+proto"
 )
 
 // form tells whether a content-type is gRPC-Web, and whether it is the one in base64.
-func form(contentType string) (web, text bool) {
+func classifyContentType(contentType string) (web, text bool) {
 	switch contentType {
-	case "application/grpc-web", typeBinary:
+	case "application/grpc-web", contentTypeBinary:
 		return true, false
-	case "application/grpc-web-text", typeText:
+	case "application/grpc-web-text", contentTypeText:
 		return true, true
 	}
 	return false, false
@@ -50,18 +50,18 @@ func form(contentType string) (web, text bool) {
 type httpFilter struct{ filter.Named }
 
 // answer is how the client wants the answer to its request.
-type answer struct{ text bool }
+type responseFormat struct{ useBase64 bool }
 
 // Request makes a gRPC request of one that is gRPC-Web.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	h := &x.Request.Fields
-	web, text := form(h.Value(header.ContentType))
+	web, text := classifyContentType(h.Value(header.ContentType))
 	if !web {
 		return filter.Continue
 	}
 	accept, _ := h.Get("accept")
-	_, wantsText := form(accept)
-	x.SetLocal(f, &answer{wantsText})
+	_, wantsText := classifyContentType(accept)
+	x.SetLocal(f, &responseFormat{wantsText})
 	x.Record.GRPC = true
 	h.Del(header.ContentLength)
 	h.Set(header.ContentType, "application/grpc")
@@ -70,55 +70,55 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		h.Append("grpc-accept-encoding", "identity")
 	}
 	if text {
-		x.PassBody(&decoder{})
+		x.AddBodyFilter(&requestDecoder{})
 	}
 	return filter.Continue
 }
 
 // longestMessage is how much of an answer that is not gRPC becomes a grpc-message, as in Envoy.
-const longestMessage = 16 << 10
+const maxErrorMessageLen = 16 << 10
 
 // Response makes an answer that the browser understands.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	a, ok := x.Local(f).(*answer)
+	a, ok := x.Local(f).(*responseFormat)
 	if !ok {
 		return
 	}
 	h := &x.Response.Fields
 	contentType := h.Value(header.ContentType)
 	h.Del(header.ContentLength) // the codec says it where nothing follows
-	h.Set(header.ContentType, typeBinary)
-	if a.text {
-		h.Set(header.ContentType, typeText)
+	h.Set(header.ContentType, contentTypeBinary)
+	if a.useBase64 {
+		h.Set(header.ContentType, contentTypeText)
 	}
 	if !x.HasBody() {
 		return // the head has the status, if there is one
 	}
-	if web, text := form(contentType); x.Response.Status == http.StatusOK && (message.IsGRPC(contentType) || web && !text) {
-		x.PassBody(&encoder{text: a.text})
+	if web, text := classifyContentType(contentType); x.Response.Status == http.StatusOK && (message.IsGRPC(contentType) || web && !text) {
+		x.AddBodyFilter(&responseEncoder{useBase64: a.useBase64})
 		return
 	}
-	body, _, err := x.ReadBody(longestMessage)
+	body, _, err := x.ReadBody(maxErrorMessageLen)
 	if err != nil {
 		return
 	}
-	h.SetName("grpc-message", message.GRPCMessage(body))
-	h.SetName("grpc-status", strconv.Itoa(message.GRPCStatus(x.Response.Status)))
+	h.SetName("grpc-message", message.EncodeGRPCMessage(body))
+	h.SetName("grpc-status", strconv.Itoa(message.GRPCStatusFromHTTP(x.Response.Status)))
 	h.Set(header.ContentLength, "0")
-	x.PassBody(nothing{})
+	x.AddBodyFilter(discardBody{})
 }
 
 // refuse is the answer to a request whose body is no base64.
-func refuse(details string) error {
+func invalidBase64Reply(details string) error {
 	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.", Details: details,
-		Cause: failures.BadRequest, Why: "the request body is not valid base64"}
+		Cause: failures.BadRequest, Reason: "the request body is not valid base64"}
 }
 
 // nothing is a body that nobody gets.
-type nothing struct{}
+type discardBody struct{}
 
 // Data drops everything.
-func (nothing) Data(_ []byte, trailers *header.Fields) ([]byte, error) {
+func (discardBody) Data(_ []byte, trailers *header.Fields) ([]byte, error) {
 	if trailers != nil {
 		trailers.Reset()
 	}

@@ -42,17 +42,17 @@ import (
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.OmitEmpty = true // as in Envoy
 	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
-	out := filter.Of(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
-		own, err := compileAll(c.GetMutations(), o)
-		return &httpFilter{Named: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
+	out := filter.NewCompiler(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
+		compiled, err := compileMutations(c.GetMutations(), o)
+		return &httpFilter{Named: name, filterMutations: compiled, mostSpecificWins: c.GetMostSpecificHeaderMutationsWins()}, err
 	})
-	return filter.WithRoutes(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileAll(c.GetMutations(), o) })
+	return filter.WithPerRoute(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileMutations(c.GetMutations(), o) })
 }
 
 // mutations are those of the filter, or of one level of the routes.
 type mutations struct{ request, response []mutation }
 
-func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
+func compileMutations(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
 	for _, field := range []struct {
 		name  string
 		isSet bool
@@ -66,34 +66,34 @@ func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
 			return nil, fmt.Errorf("mutations.%s: not supported", field.name)
 		}
 	}
-	one := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileOne(c, o) }
-	request, err := xdsvalue.Each("mutations.request_mutations[%d].%w", m.GetRequestMutations(), one)
+	compileEntry := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileMutation(c, o) }
+	request, err := xdsvalue.CompileEach("mutations.request_mutations[%d].%w", m.GetRequestMutations(), compileEntry)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.Each("mutations.response_mutations[%d].%w", m.GetResponseMutations(), one)
+	response, err := xdsvalue.CompileEach("mutations.response_mutations[%d].%w", m.GetResponseMutations(), compileEntry)
 	return &mutations{request, response}, err
 }
 
 // mutation is one step. Without a value it removes.
 type mutation struct {
 	route.HeaderAdd
-	names *route.Names // in the place of Name
+	removeMatcher *route.NameMatcher // in the place of Name
 }
 
-func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
+func compileMutation(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 	switch a := c.GetAction().(type) {
 	case *rulesv3.HeaderMutation_Remove:
 		name := strings.ToLower(a.Remove)
-		return mutation{HeaderAdd: route.HeaderAdd{Name: name}}, wrap("remove", name, mutable(name))
+		return mutation{HeaderAdd: route.HeaderAdd{Name: name}}, wrapError("remove", name, checkMutable(name))
 	case *rulesv3.HeaderMutation_Append:
 		m := mutation{HeaderAdd: route.HeaderAdd{
 			Name:      strings.ToLower(a.Append.GetHeader().GetKey()),
 			Action:    a.Append.GetAppendAction(),
 			KeepEmpty: a.Append.GetKeepEmptyValue(),
 		}}
-		if err := mutable(m.Name); err != nil {
-			return m, wrap("append.header", m.Name, err)
+		if err := checkMutable(m.Name); err != nil {
+			return m, wrapError("append.header", m.Name, err)
 		}
 		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, and not to be passed over
 			return m, errors.New("append.append: not supported; use append_action")
@@ -104,13 +104,13 @@ func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 		}
 		var err error
 		m.Value, err = format.Compile(text, o)
-		return m, wrap("append.header", m.Name, err)
+		return m, wrapError("append.header", m.Name, err)
 	}
-	names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()}})
-	return mutation{names: &names}, wrap("remove_on_match", "key_matcher", err)
+	names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()}})
+	return mutation{removeMatcher: &names}, wrapError("remove_on_match", "key_matcher", err)
 }
 
-func wrap(field, name string, err error) error {
+func wrapError(field, name string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -118,34 +118,34 @@ func wrap(field, name string, err error) error {
 }
 
 // mutable refuses the headers that are not a filter's to change.
-func mutable(name string) error {
+func checkMutable(name string) error {
 	switch {
 	case name == "" || name[0] == ':':
 		return errors.New("a pseudo-header may not be changed")
-	case name == "host" || callout.Framing(name):
+	case name == "host" || callout.IsFramingHeader(name):
 		return errors.New("this header may not be changed")
-	case !callout.Valid(name, ""):
+	case !callout.IsValidHeader(name, ""):
 		return errors.New("invalid header name")
 	}
 	return nil
 }
 
 // apply changes a head.
-func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
+func applyMutations(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
-		if m.names != nil {
-			h.DelFunc(func(f *header.Field) bool { return m.names.Match(f.Name) && !callout.Framing(f.Name) })
+		if m.removeMatcher != nil {
+			h.DelFunc(func(f *header.Field) bool { return m.removeMatcher.Match(f.Name) && !callout.IsFramingHeader(f.Name) })
 			continue
 		}
 		if m.Value == nil {
 			h.DelName(m.Name)
 			continue
 		}
-		switch v, ok := m.Text(r); {
+		switch v, ok := m.RenderValue(r); {
 		case !ok && m.Overwrites():
 			h.DelName(m.Name)
-		case !ok || !m.Wanted(h):
+		case !ok || !m.AppliesTo(h):
 		case m.Overwrites():
 			h.SetName(m.Name, v)
 		default:
@@ -156,14 +156,14 @@ func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
 
 type httpFilter struct {
 	filter.Named
-	own          *mutations
-	specificLast bool // most_specific_header_mutations_wins
+	filterMutations  *mutations
+	mostSpecificWins bool // most_specific_header_mutations_wins
 }
 
 // ofRoute returns the mutations of all levels of the request's route, in the order in which they follow the filter's own.
-func (f *httpFilter) ofRoute(x *filter.Exchange) []any {
-	all := route.ConfigsOf(x, f.Name())
-	if !f.specificLast {
+func (f *httpFilter) routeMutations(x *filter.Exchange) []any {
+	all := route.FilterConfigs(x, f.Name())
+	if !f.mostSpecificWins {
 		slices.Reverse(all)
 	}
 	return all
@@ -171,14 +171,14 @@ func (f *httpFilter) ofRoute(x *filter.Exchange) []any {
 
 // Request changes the request's head.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	levels := f.ofRoute(x) // by the head as it is now
+	levels := f.routeMutations(x) // by the head as it is now
 	if levels != nil {
 		x.SetLocal(f, levels) // for the answer, wherever later filters lead the request
 	}
-	apply(f.own.request, &x.Request.Fields, x.Record)
+	applyMutations(f.filterMutations.request, &x.Request.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutations); ok { // or a level that only turns the filter on or off
-			apply(m.request, &x.Request.Fields, x.Record)
+			applyMutations(m.request, &x.Request.Fields, x.Record)
 		}
 	}
 	return filter.Continue
@@ -187,21 +187,21 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response changes the response's head.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	levels, _ := x.Local(f).([]any)
-	f.respond(x, levels)
+	f.mutateResponse(x, levels)
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.respond(x, f.ofRoute(x)) }
+func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.mutateResponse(x, f.routeMutations(x)) }
 
-func (f *httpFilter) respond(x *filter.Exchange, levels []any) {
-	if len(f.own.response) == 0 && levels == nil {
+func (f *httpFilter) mutateResponse(x *filter.Exchange, levels []any) {
+	if len(f.filterMutations.response) == 0 && levels == nil {
 		return
 	}
 	x.Record.ResponseHeaders = x.Response // for %RESP(…)%
-	apply(f.own.response, &x.Response.Fields, x.Record)
+	applyMutations(f.filterMutations.response, &x.Response.Fields, x.Record)
 	for _, l := range levels {
 		if m, ok := l.(*mutations); ok {
-			apply(m.response, &x.Response.Fields, x.Record)
+			applyMutations(m.response, &x.Response.Fields, x.Record)
 		}
 	}
 }

@@ -18,10 +18,10 @@ import (
 
 func compile(t *testing.T, mutations string) filter.HTTP {
 	t.Helper()
-	return Build(t, headermutation.HTTP(format.Options{}), "m", Parse(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
+	return MustCompile(t, headermutation.HTTP(format.Options{}), "m", ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 }
 
-func lines(f *header.Fields) (out []string) {
+func headerLines(f *header.Fields) (out []string) {
 	for _, e := range f.All() {
 		out = append(out, e.Name+": "+e.Value)
 	}
@@ -29,24 +29,24 @@ func lines(f *header.Fields) (out []string) {
 }
 
 // What istiod sends for ambient.istio.io/xfcc-include-client-identity.
-const xfcc = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
+const xfccMutations = `{"request_mutations":[{"append":{"append_action":"OVERWRITE_IF_EXISTS_OR_ADD","header":{"key":"x-forwarded-client-cert",
 	"value":"By=%FILTER_STATE(io.istio.local_principal:PLAIN)%;URI=%FILTER_STATE(io.istio.peer_principal:PLAIN)%"}}}]}`
 
-func TestClientIdentity(t *testing.T) {
-	f := compile(t, xfcc)
+func TestXFCCReplacesForgedIdentity(t *testing.T) {
+	f := compile(t, xfccMutations)
 	want := []string{"a: 1", "x-forwarded-client-cert: By=spiffe://cluster.local/ns/shop/sa/waypoint;URI=" + Principal}
 	for _, headers := range [][]string{{"a: 1"}, {"a: 1", "x-forwarded-client-cert: URI=spiffe://forged", "x-forwarded-client-cert: URI=again"}} {
 		x := New("GET", "/", headers...)
 		if f.Request(x) != filter.Continue {
 			t.Fatal("not continued")
 		}
-		if got := lines(&x.Request.Fields); !slices.Equal(got, want) {
+		if got := headerLines(&x.Request.Fields); !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-func TestActions(t *testing.T) {
+func TestAppendActions(t *testing.T) {
 	const action = `{"response_mutations":[{"append":{"append_action":%q,"keep_empty_value":%v,"header":{"key":"X-A","value":%q}}}]}`
 	for _, c := range []struct {
 		action, value string
@@ -97,16 +97,16 @@ func TestActions(t *testing.T) {
 	}
 }
 
-func TestInOrder(t *testing.T) {
+func TestMutationsRunInOrder(t *testing.T) {
 	f := compile(t, `{"request_mutations":[{"remove":"A"},{"append":{"header":{"key":"b","value":"%REQ(a)%!"}}}]}`)
 	x := New("GET", "/", "a: 1", "a: 2")
 	f.Request(x)
-	if got := lines(&x.Request.Fields); !slices.Equal(got, []string{"b: !"}) {
+	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: !"}) {
 		t.Errorf("%q", got)
 	}
 	x.Response = &message.Head{}
 	f.(filter.Responder).Response(x)
-	if got := lines(&x.Response.Fields); got != nil {
+	if got := headerLines(&x.Response.Fields); got != nil {
 		t.Errorf("the response has %q", got)
 	}
 }
@@ -115,12 +115,12 @@ func TestRemoveOnMatch(t *testing.T) {
 	f := compile(t, `{"request_mutations":[{"remove_on_match":{"key_matcher":{"contains":"-"}}}]}`)
 	x := New("POST", "/", "x-a: 1", "b: 2", "x-a: 3", "content-length: 4")
 	f.Request(x)
-	if got := lines(&x.Request.Fields); !slices.Equal(got, []string{"b: 2", "content-length: 4"}) {
+	if got := headerLines(&x.Request.Fields); !slices.Equal(got, []string{"b: 2", "content-length: 4"}) {
 		t.Errorf("%q", got)
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestUnsupportedMutationsAreRejected(t *testing.T) {
 	for mutations, want := range map[string]string{
 		`{"request_mutations":[{"remove":":path"}]}`:                                                   "request_mutations[0].remove",
 		`{"request_mutations":[{"remove":"Content-Length"}]}`:                                          "content-length",
@@ -136,7 +136,7 @@ func TestRefused(t *testing.T) {
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",
 		`{"response_trailers_mutations":[{"remove":"a"}]}`: "response_trailers_mutations",
 	} {
-		_, err := headermutation.HTTP(format.Options{Report: func(string) {}}).New("m", Parse(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
+		_, err := headermutation.HTTP(format.Options{Report: func(string) {}}).New("m", ParseJSON(t, &mutationv3.HeaderMutation{}, `{"mutations":`+mutations+`}`))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v, want %q in it", mutations, err, want)
 		}

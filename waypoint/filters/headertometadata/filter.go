@@ -33,18 +33,18 @@ import (
 )
 
 // namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
-const namespace = "envoy.filters.http.header_to_metadata"
+const defaultNamespace = "envoy.filters.http.header_to_metadata"
 
 // maxValue is the longest value that is written, in bytes. It is Envoy's.
-const maxValue = 8 << 10
+const maxValueLen = 8 << 10
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
 		r, err := compile(c) // it may have no rules, and leave them to routes
 		return &httpFilter{Named: name, rules: r}, err
 	})
-	return filter.WithRoutes(out, func(c *configv3.Config) (any, error) {
+	return filter.WithPerRoute(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
 			return nil, errors.New("request_rules or response_rules is required")
 		}
@@ -55,27 +55,27 @@ func HTTP() filter.Compiler[filter.HTTP] {
 type rules struct{ request, response []rule }
 
 type rule struct {
-	header, cookie   string
-	present, missing *entry // nil: nothing is written
-	remove           bool
+	header, cookie       string
+	onPresent, onMissing *metadataEntry // nil: nothing is written
+	remove               bool
 }
 
 // entry is what is written.
-type entry struct {
+type metadataEntry struct {
 	namespace, key string
 	value          string // in place of the header's; "" for that
-	kind           configv3.Config_ValueType
-	base64         bool
+	valueType      configv3.Config_ValueType
+	isBase64       bool
 	rewrite        *regexp.Regexp
-	substitute     string
+	substitution   string
 }
 
 func compile(c *configv3.Config) (*rules, error) {
-	request, err := xdsvalue.Each("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
+	request, err := xdsvalue.CompileEach("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
 	if err != nil {
 		return nil, err
 	}
-	response, err := xdsvalue.Each("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
+	response, err := xdsvalue.CompileEach("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
 	return &rules{request, response}, err
 }
 
@@ -92,19 +92,19 @@ func compileRule(c *configv3.Config_Rule) (rule, error) {
 		return r, errors.New("on_header_missing: value is required")
 	}
 	var err error
-	if r.present, err = compileEntry(c.GetOnHeaderPresent()); err != nil {
+	if r.onPresent, err = compileEntry(c.GetOnHeaderPresent()); err != nil {
 		return r, fmt.Errorf("on_header_present: %w", err)
 	}
-	r.missing, err = compileEntry(c.GetOnHeaderMissing())
+	r.onMissing, err = compileEntry(c.GetOnHeaderMissing())
 	return r, err
 }
 
-func compileEntry(c *configv3.Config_KeyValuePair) (*entry, error) {
+func compileEntry(c *configv3.Config_KeyValuePair) (*metadataEntry, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // nothing is written
 	}
-	e := &entry{key: c.GetKey(), value: c.GetValue(), kind: c.GetType(), base64: c.GetEncode() == configv3.Config_BASE64}
-	e.namespace = cmp.Or(c.GetMetadataNamespace(), namespace)
+	e := &metadataEntry{key: c.GetKey(), value: c.GetValue(), valueType: c.GetType(), isBase64: c.GetEncode() == configv3.Config_BASE64}
+	e.namespace = cmp.Or(c.GetMetadataNamespace(), defaultNamespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {
 		if e.value != "" {
 			return nil, errors.New("value and regex_value_rewrite may not both be set")
@@ -114,7 +114,7 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*entry, error) {
 			return nil, err
 		}
 		var ok bool
-		if e.substitute, ok = route.Substitution(rewrite.GetSubstitution(), e.rewrite.NumSubexp()); !ok {
+		if e.substitution, ok = route.ConvertSubstitution(rewrite.GetSubstitution(), e.rewrite.NumSubexp()); !ok {
 			e.rewrite = nil // Envoy takes it, and RE2 then replaces nothing
 		}
 	}
@@ -127,34 +127,34 @@ type httpFilter struct {
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	apply(filter.At(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
+	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
 	return filter.Continue
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	apply(filter.At(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
+	applyRules(filter.PerRouteOr(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
+func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
-func apply(all []rule, head *message.Head, into *filter.Metadata) {
+func applyRules(all []rule, head *message.Head, metadata *filter.Metadata) {
 	for i := range all {
 		r := &all[i]
-		value, there := r.find(head)
+		value, present := r.lookupValue(head)
 		switch {
-		case there && r.present != nil:
-			r.present.write(value, into)
-		case !there && r.missing != nil:
-			r.missing.write("", into)
+		case present && r.onPresent != nil:
+			r.onPresent.write(value, metadata)
+		case !present && r.onMissing != nil:
+			r.onMissing.write("", metadata)
 		}
-		if there && r.remove {
+		if present && r.remove {
 			head.Fields.DelName(r.header)
 		}
 	}
 }
 
-func (r *rule) find(head *message.Head) (string, bool) {
+func (r *rule) lookupValue(head *message.Head) (string, bool) {
 	if r.header != "" {
 		return head.Joined(r.header)
 	}
@@ -163,39 +163,39 @@ func (r *rule) find(head *message.Head) (string, bool) {
 }
 
 // write writes a value. One that is empty, too long or not of its kind is left out.
-func (e *entry) write(value string, into *filter.Metadata) {
+func (e *metadataEntry) write(value string, metadata *filter.Metadata) {
 	if e.value != "" {
 		value = e.value
 	} else if e.rewrite != nil {
-		value = e.rewrite.ReplaceAllString(value, e.substitute)
+		value = e.rewrite.ReplaceAllString(value, e.substitution)
 	}
-	if value == "" || len(value) >= maxValue {
+	if value == "" || len(value) >= maxValueLen {
 		return
 	}
-	if e.base64 {
+	if e.isBase64 {
 		plain, err := base64.RawStdEncoding.DecodeString(strings.TrimRight(value, "="))
 		if err != nil || len(plain) == 0 {
 			return
 		}
 		value = string(plain)
 	}
-	switch e.kind {
+	switch e.valueType {
 	case configv3.Config_NUMBER:
-		if n, ok := number(value); ok {
-			into.Set(e.namespace, e.key, structpb.NewNumberValue(n))
+		if n, ok := parseNumber(value); ok {
+			metadata.Set(e.namespace, e.key, structpb.NewNumberValue(n))
 		}
 	case configv3.Config_PROTOBUF_VALUE:
 		v := &structpb.Value{}
 		if proto.Unmarshal([]byte(value), v) == nil {
-			into.Set(e.namespace, e.key, v)
+			metadata.Set(e.namespace, e.key, v)
 		}
 	default:
-		into.SetString(e.namespace, e.key, value)
+		metadata.SetString(e.namespace, e.key, value)
 	}
 }
 
 // number reads one as C does: Go takes underscores, and hexadecimal digits only with an exponent.
-func number(text string) (float64, bool) {
+func parseNumber(text string) (float64, bool) {
 	text = strings.ToLower(strings.TrimSpace(text))
 	if strings.Contains(text, "0x") && !strings.Contains(text, "p") {
 		text += "p0"

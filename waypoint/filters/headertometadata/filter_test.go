@@ -10,38 +10,38 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func TestRules(t *testing.T) {
+func TestRequestRules(t *testing.T) {
 	for _, c := range []struct {
-		what, rule string
+		name, rule string
 		headers    []string
 		namespace  string // "" is the filter's own
 		want       any    // of key k; nil: nothing
-		gone       bool   // the header does not go on
+		removed    bool   // the header does not go on
 	}{
-		{what: "the header's value", rule: `{"header": "X-Version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: v2"}, want: "v2"},
-		{what: "another value", rule: `{"header": "x-version", "on_header_present": {"key": "k", "value": "new"}}`, headers: []string{"x-version: v2"}, want: "new"},
-		{what: "for subsets", rule: `{"header": "x-version", "on_header_present": {"key": "k", "metadata_namespace": "envoy.lb"}, "remove": true}`, headers: []string{"x-version: v2"},
-			namespace: "envoy.lb", want: "v2", gone: true},
-		{what: "several lines", rule: `{"header": "x-version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: a", "x-version: b"}, want: "a,b"},
-		{what: "a missing header", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, want: "default"},
-		{what: "… that is there", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, headers: []string{"x-version: v2"}},
-		{what: "a number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version:  2.5"}, want: 2.5},
-		{what: "no number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: two"}},
-		{what: "base64", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI="}, want: "v2"},
-		{what: "base64 without padding", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI"}, want: "v2"},
-		{what: "hexadecimal", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 0x10"}, want: 16.0},
-		{what: "a number for Go alone", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 1_0"}},
-		{what: "a backslash", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^(.*)$"}, "substitution": "\\\\1"}}}`, want: `\1`},
-		{what: "a part", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^/([a-z]+)/.*$"}, "substitution": "\\1-$"}}}`, want: "shop-$"},
-		{what: "a cookie", rule: `{"cookie": "group", "on_header_present": {"key": "k"}}`, headers: []string{`cookie: a=b; group="beta"`}, want: "beta"},
-		{what: "a missing cookie", rule: `{"cookie": "group", "on_header_missing": {"key": "k", "value": "all"}}`, headers: []string{"cookie: a=group"}, want: "all"},
+		{name: "the header's value", rule: `{"header": "X-Version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: v2"}, want: "v2"},
+		{name: "another value", rule: `{"header": "x-version", "on_header_present": {"key": "k", "value": "new"}}`, headers: []string{"x-version: v2"}, want: "new"},
+		{name: "for subsets", rule: `{"header": "x-version", "on_header_present": {"key": "k", "metadata_namespace": "envoy.lb"}, "remove": true}`, headers: []string{"x-version: v2"},
+			namespace: "envoy.lb", want: "v2", removed: true},
+		{name: "several lines", rule: `{"header": "x-version", "on_header_present": {"key": "k"}}`, headers: []string{"x-version: a", "x-version: b"}, want: "a,b"},
+		{name: "a missing header", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, want: "default"},
+		{name: "… that is there", rule: `{"header": "x-version", "on_header_missing": {"key": "k", "value": "default"}}`, headers: []string{"x-version: v2"}},
+		{name: "a number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version:  2.5"}, want: 2.5},
+		{name: "no number", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: two"}},
+		{name: "base64", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI="}, want: "v2"},
+		{name: "base64 without padding", rule: `{"header": "x-version", "on_header_present": {"key": "k", "encode": "BASE64"}}`, headers: []string{"x-version: djI"}, want: "v2"},
+		{name: "hexadecimal", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 0x10"}, want: 16.0},
+		{name: "a number for Go alone", rule: `{"header": "x-version", "on_header_present": {"key": "k", "type": "NUMBER"}}`, headers: []string{"x-version: 1_0"}},
+		{name: "a backslash", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^(.*)$"}, "substitution": "\\\\1"}}}`, want: `\1`},
+		{name: "a part", rule: `{"header": ":path", "on_header_present": {"key": "k", "regex_value_rewrite": {"pattern": {"regex": "^/([a-z]+)/.*$"}, "substitution": "\\1-$"}}}`, want: "shop-$"},
+		{name: "a cookie", rule: `{"cookie": "group", "on_header_present": {"key": "k"}}`, headers: []string{`cookie: a=b; group="beta"`}, want: "beta"},
+		{name: "a missing cookie", rule: `{"cookie": "group", "on_header_missing": {"key": "k", "value": "all"}}`, headers: []string{"cookie: a=group"}, want: "all"},
 	} {
-		t.Run(c.what, func(t *testing.T) {
-			f := filtertest.Build(t, HTTP(), "h2m", filtertest.Parse(t, &configv3.Config{}, `{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
+		t.Run(c.name, func(t *testing.T) {
+			f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+c.rule+`], "response_rules": [`+c.rule+`]}`))
 			x := filtertest.New("GET", "/shop/cart", c.headers...)
 			f.Request(x)
 			if c.namespace == "" {
-				c.namespace = namespace
+				c.namespace = defaultNamespace
 			}
 			var got any
 			if v := x.Metadata.Get(c.namespace, "k"); v != nil {
@@ -50,51 +50,51 @@ func TestRules(t *testing.T) {
 			if got != c.want {
 				t.Errorf("got %v, want %v", got, c.want)
 			}
-			if _, there := x.Request.Get("x-version"); there == c.gone && len(c.headers) > 0 && strings.HasPrefix(c.headers[0], "x-version") {
-				t.Errorf("the header goes on: %v", there)
+			if _, present := x.Request.Get("x-version"); present == c.removed && len(c.headers) > 0 && strings.HasPrefix(c.headers[0], "x-version") {
+				t.Errorf("the header goes on: %v", present)
 			}
 		})
 	}
 }
 
-func TestAnswers(t *testing.T) {
-	f := filtertest.Build(t, HTTP(), "h2m", filtertest.Parse(t, &configv3.Config{}, `{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
+func TestResponseRules(t *testing.T) {
+	f := filtertest.MustCompile(t, HTTP(), "h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"response_rules": [{"header": "x-cost", "on_header_present": {"key": "k", "type": "NUMBER"}, "remove": true}]}`))
 	x := filtertest.New("GET", "/")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
 	x.Response.Fields.Append("x-cost", "7")
 	f.(*httpFilter).Response(x)
-	if got := x.Metadata.Get(namespace, "k").GetNumberValue(); got != 7 || x.Response.Fields.Len() != 0 {
+	if got := x.Metadata.Get(defaultNamespace, "k").GetNumberValue(); got != 7 || x.Response.Fields.Len() != 0 {
 		t.Errorf("got %v, and the answer has %v", got, x.Response.Fields.All())
 	}
 }
 
-func TestRefused(t *testing.T) {
+func TestInvalidRulesAreRejected(t *testing.T) {
 	for _, rules := range []string{
 		`{"header": "a"}`, `{"on_header_present": {"key": "k"}}`, `{"header": "a", "cookie": "b", "on_header_present": {"key": "k"}}`,
 		`{"cookie": "a", "remove": true, "on_header_present": {"key": "k"}}`, `{"header": "a", "on_header_missing": {"key": "k"}}`,
 		`{"header": "a", "on_header_present": {"key": "k", "value": "v", "regex_value_rewrite": {"pattern": {"regex": "a"}, "substitution": ""}}}`,
 	} {
-		if _, err := HTTP().New("h2m", filtertest.Parse(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
+		if _, err := HTTP().New("h2m", filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [`+rules+`]}`)); err == nil {
 			t.Errorf("%s is taken", rules)
 		}
 	}
 }
 
 // A filter may leave all rules to routes. A route that configures it has to have some.
-func TestWithoutRules(t *testing.T) {
-	f := filtertest.Build(t, HTTP(), "h2m", &configv3.Config{})
+func TestRulesOnlyOnRoute(t *testing.T) {
+	f := filtertest.MustCompile(t, HTTP(), "h2m", &configv3.Config{})
 	if _, err := HTTP().NewRoute(&configv3.Config{}); err == nil {
 		t.Error("a route without rules is taken")
 	}
-	own, err := HTTP().NewRoute(filtertest.Parse(t, &configv3.Config{}, `{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
+	routeConfig, err := HTTP().NewRoute(filtertest.ParseJSON(t, &configv3.Config{}, `{"request_rules": [{"header": "a", "on_header_present": {"key": "k"}}]}`))
 	if err != nil {
 		t.Fatal(err)
 	}
 	x := filtertest.New("GET", "/", "a: b")
-	filtertest.Route(x, own)
+	filtertest.SetPerRoute(x, routeConfig)
 	f.Request(x)
-	if got := x.Metadata.Get(namespace, "k").GetStringValue(); got != "b" {
+	if got := x.Metadata.Get(defaultNamespace, "k").GetStringValue(); got != "b" {
 		t.Errorf("got %q", got)
 	}
 }

@@ -23,57 +23,57 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
+	return filter.NewStatsCompiler(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
 		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
 			return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 		}
 		base += "ip_tagging."
 		f := &httpFilter{
-			Named: name, kind: c.GetRequestType(), header: "x-envoy-ip-tags", add: true, none: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
+			Named: name, requestType: c.GetRequestType(), header: "x-envoy-ip-tags", appendTags: true, noHit: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
 		}
 		if h := c.GetIpTagHeader(); h != nil {
-			f.header, f.add = strings.ToLower(h.GetHeader()), h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
-			if !callout.Sendable(f.header, "") {
+			f.header, f.appendTags = strings.ToLower(h.GetHeader()), h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
+			if !callout.CanSendHeader(f.header, "") {
 				return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.header)
 			}
 		}
 		for _, t := range c.GetIpTags() {
-			one := tag{name: t.GetIpTagName(), hit: stats.EnvoyCounter(base + t.GetIpTagName() + ".hit")}
+			tag := ipTag{name: t.GetIpTagName(), hits: stats.EnvoyCounter(base + t.GetIpTagName() + ".hit")}
 			for i, r := range t.GetIpList() {
 				a, err := netip.ParseAddr(r.GetAddressPrefix())
 				if err != nil {
-					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", one.name, i, err)
+					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
 				}
 				p, err := a.Prefix(int(r.GetPrefixLen().GetValue()))
 				if err != nil {
-					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", one.name, i, err)
+					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", tag.name, i, err)
 				}
-				one.networks = append(one.networks, p)
+				tag.networks = append(tag.networks, p)
 			}
-			f.tags = append(f.tags, one)
+			f.tags = append(f.tags, tag)
 		}
 		return f, nil
 	})
 }
 
-type tag struct {
+type ipTag struct {
 	name     string
 	networks []netip.Prefix
-	hit      *metrics.Counter
+	hits     *metrics.Counter
 }
 
 type httpFilter struct {
 	filter.Named
-	kind        tagv3.IPTagging_RequestType
-	header      string
-	add         bool // to what is there
-	tags        []tag
-	none, total *metrics.Counter
+	requestType  tagv3.IPTagging_RequestType
+	header       string
+	appendTags   bool // to what is there
+	tags         []ipTag
+	noHit, total *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v, _ := x.Request.Get("x-envoy-internal")
-	if f.kind == tagv3.IPTagging_INTERNAL && v != "true" || f.kind == tagv3.IPTagging_EXTERNAL && v == "true" {
+	if f.requestType == tagv3.IPTagging_INTERNAL && v != "true" || f.requestType == tagv3.IPTagging_EXTERNAL && v == "true" {
 		return filter.Continue
 	}
 	client := x.Record.DownstreamRemote.Addr().Unmap()
@@ -82,24 +82,24 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		for _, n := range f.tags[i].networks {
 			if n.Contains(client) {
 				found = append(found, f.tags[i].name)
-				f.tags[i].hit.Inc()
+				f.tags[i].hits.Inc()
 				break
 			}
 		}
 	}
 	f.total.Inc()
 	if len(found) == 0 {
-		f.none.Inc()
+		f.noHit.Inc()
 	}
 	fields := &x.Request.Fields
-	before, there := fields.Joined(f.header)
+	existing, present := fields.Joined(f.header)
 	switch {
-	case len(found) == 0 && (f.add || !there):
+	case len(found) == 0 && (f.appendTags || !present):
 		return filter.Continue
 	case len(found) == 0:
 		fields.DelName(f.header)
-	case f.add && there:
-		fields.SetName(f.header, before+","+strings.Join(found, ","))
+	case f.appendTags && present:
+		fields.SetName(f.header, existing+","+strings.Join(found, ","))
 	default:
 		fields.SetName(f.header, strings.Join(found, ","))
 	}

@@ -31,11 +31,11 @@ import (
 )
 
 // namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
-const namespace = "envoy.filters.http.json_to_metadata"
+const defaultNamespace = "envoy.filters.http.json_to_metadata"
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
+	return filter.NewCompiler(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
 		f := &httpFilter{Named: name}
 		var err error
 		if f.request, err = compile(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
@@ -52,59 +52,59 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 }
 
 // side are the rules for one message; nil: there are none.
-type side struct {
-	rules   []rule
-	types   []string // content types
-	more    route.Names
-	untyped bool // one without a content type will do
+type ruleSet struct {
+	rules                 []rule
+	contentTypes          []string // content types
+	contentTypeRegex      route.NameMatcher
+	allowEmptyContentType bool // one without a content type will do
 
-	success, mismatched, empty, invalid *metrics.Counter
+	success, mismatched, noBody, invalidJSON *metrics.Counter
 }
 
 type rule struct {
-	path                    []string
-	present, missing, wrong *jsonv3.JsonToMetadata_KeyValuePair
+	path                          []string
+	onPresent, onMissing, onError *jsonv3.JsonToMetadata_KeyValuePair
 }
 
-func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base string) (*side, error) {
+func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base string) (*ruleSet, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // see side
 	}
-	s := &side{
-		types: c.GetAllowContentTypes(), untyped: c.GetAllowEmptyContentType(),
+	s := &ruleSet{
+		contentTypes: c.GetAllowContentTypes(), allowEmptyContentType: c.GetAllowEmptyContentType(),
 		success: stats.EnvoyCounter(base + "success"), mismatched: stats.EnvoyCounter(base + "mismatched_content_type"),
-		empty: stats.EnvoyCounter(base + "no_body"), invalid: stats.EnvoyCounter(base + "invalid_json_body"),
+		noBody: stats.EnvoyCounter(base + "no_body"), invalidJSON: stats.EnvoyCounter(base + "invalid_json_body"),
 	}
-	if len(s.types) == 0 {
-		s.types = []string{"application/json"}
+	if len(s.contentTypes) == 0 {
+		s.contentTypes = []string{"application/json"}
 	}
 	if r := c.GetAllowContentTypesRegex(); r != nil {
 		var err error
-		if s.more, err = route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{
+		if s.contentTypeRegex, err = route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{
 			{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: r}},
 		}}); err != nil {
 			return nil, fmt.Errorf("allow_content_types_regex: %w", err)
 		}
 	}
 	for i, r := range c.GetRules() {
-		one := rule{present: r.GetOnPresent(), missing: r.GetOnMissing(), wrong: r.GetOnError()}
+		compiled := rule{onPresent: r.GetOnPresent(), onMissing: r.GetOnMissing(), onError: r.GetOnError()}
 		for _, k := range r.GetSelectors() {
-			one.path = append(one.path, k.GetKey())
+			compiled.path = append(compiled.path, k.GetKey())
 		}
 		switch {
-		case one.present == nil && one.missing == nil && one.wrong == nil:
+		case compiled.onPresent == nil && compiled.onMissing == nil && compiled.onError == nil:
 			return nil, fmt.Errorf("rules[%d]: on_present, on_missing or on_error is required", i)
-		case one.missing != nil && one.missing.GetValue() == nil, one.wrong != nil && one.wrong.GetValue() == nil:
+		case compiled.onMissing != nil && compiled.onMissing.GetValue() == nil, compiled.onError != nil && compiled.onError.GetValue() == nil:
 			return nil, fmt.Errorf("rules[%d]: on_missing and on_error require a value", i)
 		}
-		s.rules = append(s.rules, one)
+		s.rules = append(s.rules, compiled)
 	}
 	return s, nil
 }
 
 type httpFilter struct {
 	filter.Named
-	request, response *side
+	request, response *ruleSet
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -125,13 +125,13 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 }
 
 // apply looks at the body of a message. An error means that it cannot be read.
-func (s *side) apply(x *filter.Exchange, h *message.Head) error {
-	w := writes{to: &x.Metadata}
-	defer w.end()
+func (s *ruleSet) apply(x *filter.Exchange, h *message.Head) error {
+	w := metadataBatch{target: &x.Metadata}
+	defer w.commit()
 	t := h.Fields.Value(header.ContentType)
-	if t == "" && !s.untyped || t != "" && !slices.Contains(s.types, t) && !s.more.Match(t) {
+	if t == "" && !s.allowEmptyContentType || t != "" && !slices.Contains(s.contentTypes, t) && !s.contentTypeRegex.Match(t) {
 		s.mismatched.Inc()
-		w.each(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.wrong })
+		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
 		return nil
 	}
 	var body []byte
@@ -145,66 +145,66 @@ func (s *side) apply(x *filter.Exchange, h *message.Head) error {
 	root := &structpb.Value{}
 	switch {
 	case len(body) == 0:
-		s.empty.Inc()
-		w.each(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.missing })
+		s.noBody.Inc()
+		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onMissing })
 	case !complete || protojson.Unmarshal(body, root) != nil:
-		s.invalid.Inc()
-		w.each(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.wrong })
+		s.invalidJSON.Inc()
+		w.addForEachRule(s.rules, func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair { return r.onError })
 	default:
 		s.success.Inc()
 		for i := range s.rules {
-			w.find(&s.rules[i], root)
+			w.applyRule(&s.rules[i], root)
 		}
 	}
 	return nil
 }
 
 // writes are the values for a message's metadata. They are written together: what was there before is what a rule may want to keep.
-type writes struct {
-	to  *filter.Metadata
-	all []written
+type metadataBatch struct {
+	target  *filter.Metadata
+	pending []metadataWrite
 }
 
-type written struct {
+type metadataWrite struct {
 	namespace, key string
 	value          *structpb.Value
 }
 
-func (w *writes) end() {
-	for _, v := range w.all {
-		w.to.Set(v.namespace, v.key, v.value)
+func (w *metadataBatch) commit() {
+	for _, v := range w.pending {
+		w.target.Set(v.namespace, v.key, v.value)
 	}
 }
 
-func (w *writes) each(rules []rule, which func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair) {
+func (w *metadataBatch) addForEachRule(rules []rule, selectEntry func(r *rule) *jsonv3.JsonToMetadata_KeyValuePair) {
 	for i := range rules {
-		w.add(which(&rules[i]), nil)
+		w.add(selectEntry(&rules[i]), nil)
 	}
 }
 
 // find looks for a rule's property, which has to be a text, a number or a boolean. One that has a value of its own only needs the object that the property would be
 // in, as in Envoy.
-func (w *writes) find(r *rule, in *structpb.Value) {
+func (w *metadataBatch) applyRule(r *rule, in *structpb.Value) {
 	last := len(r.path) - 1
-	if isPlain(in) {
-		w.add(r.missing, nil)
+	if isScalar(in) {
+		w.add(r.onMissing, nil)
 		return
 	}
 	for _, key := range r.path[:last] {
 		if in = in.GetStructValue().GetFields()[key]; in.GetStructValue() == nil {
-			w.add(r.missing, nil)
+			w.add(r.onMissing, nil)
 			return
 		}
 	}
 	found := in.GetStructValue().GetFields()[r.path[last]]
-	if !isPlain(found) && r.present.GetValue() == nil {
-		w.add(r.missing, nil)
+	if !isScalar(found) && r.onPresent.GetValue() == nil {
+		w.add(r.onMissing, nil)
 		return
 	}
-	w.add(r.present, found)
+	w.add(r.onPresent, found)
 }
 
-func isPlain(v *structpb.Value) bool {
+func isScalar(v *structpb.Value) bool {
 	switch v.GetKind().(type) {
 	case *structpb.Value_StringValue, *structpb.Value_NumberValue, *structpb.Value_BoolValue:
 		return true
@@ -213,26 +213,26 @@ func isPlain(v *structpb.Value) bool {
 }
 
 // add notes what an entry wants: its own value, or else the one that was found, as the entry's type.
-func (w *writes) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
+func (w *metadataBatch) add(e *jsonv3.JsonToMetadata_KeyValuePair, found *structpb.Value) {
 	if e == nil {
 		return
 	}
-	in := cmp.Or(e.GetMetadataNamespace(), namespace)
-	if e.GetPreserveExistingMetadataValue() && w.to.Get(in, e.GetKey()) != nil {
+	in := cmp.Or(e.GetMetadataNamespace(), defaultNamespace)
+	if e.GetPreserveExistingMetadataValue() && w.target.Get(in, e.GetKey()) != nil {
 		return
 	}
 	if v := e.GetValue(); v != nil {
 		found = v
 	} else {
-		found = as(e.GetType(), found)
+		found = convertValue(e.GetType(), found)
 	}
 	if found != nil {
-		w.all = append(w.all, written{in, e.GetKey(), found})
+		w.pending = append(w.pending, metadataWrite{in, e.GetKey(), found})
 	}
 }
 
 // as makes a value of another type, in the text that Envoy gives it; nil: it has none of that.
-func as(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
+func convertValue(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		if t != jsonv3.JsonToMetadata_NUMBER {
@@ -248,7 +248,7 @@ func as(t jsonv3.JsonToMetadata_ValueType, v *structpb.Value) *structpb.Value {
 			n = 1
 		}
 		if t != jsonv3.JsonToMetadata_PROTOBUF_VALUE {
-			return as(t, structpb.NewNumberValue(n))
+			return convertValue(t, structpb.NewNumberValue(n))
 		}
 	case *structpb.Value_NumberValue:
 		if t == jsonv3.JsonToMetadata_STRING && k.NumberValue == math.Trunc(k.NumberValue) {

@@ -11,10 +11,10 @@ import (
 )
 
 // A token that was seen before costs no memory, and neither does a request without one.
-func TestSeenTokensDoNotAllocate(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.provider(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-	for _, lines := range [][]string{nil, {bearer(w.sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
+func TestCachedTokensDoNotAllocate(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+	for _, lines := range [][]string{nil, {bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe"}`))}} {
 		x := New("GET", "/", lines...)
 		sent := &message.Head{}
 		sent.CopyFrom(x.Request)
@@ -30,10 +30,10 @@ func TestSeenTokensDoNotAllocate(t *testing.T) {
 	}
 }
 
-func BenchmarkSeenToken(b *testing.B) {
-	w := newWorld(nil)
-	f := w.filter(b, w.provider(b, ""), "")
-	x := New("GET", "/", bearer(w.sign(b, "RS256", `{"iss":"me","sub":"joe"}`)))
+func BenchmarkCachedToken(b *testing.B) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(b, w.providerJSON(b, ""), "")
+	x := New("GET", "/", bearerHeader(w.sign(b, "RS256", `{"iss":"me","sub":"joe"}`)))
 	sent := &message.Head{}
 	sent.CopyFrom(x.Request)
 	b.ReportAllocs()

@@ -37,57 +37,57 @@ import (
 )
 
 // namespace is the metadata's, whatever the filter is called.
-const namespace = "envoy.filters.http.jwt_authn"
+const metadataNamespace = "envoy.filters.http.jwt_authn"
 
 // HTTP returns the compiler. All filters that it makes share fetched keys and the memory for verified tokens.
-func HTTP(o deps.Parts) filter.Compiler[filter.HTTP] {
-	m := &memory{clusters: o.Clusters, services: o.Services}
-	out := filter.Counting(func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
-		return compile(base, name, c, o.Stats, m)
+func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
+	m := &sharedState{clusters: o.Clusters, services: o.Services}
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *jwtv3.JwtAuthentication) (filter.HTTP, error) {
+		return compileFilter(base, name, c, o.Stats, m)
 	})
-	return filter.WithRoutes(out, func(c *jwtv3.PerRouteConfig) (any, error) {
+	return filter.WithPerRoute(out, func(c *jwtv3.PerRouteConfig) (any, error) {
 		if c.GetDisabled() {
-			return perRoute(""), nil
+			return routeRequirement(""), nil
 		}
-		return perRoute(c.GetRequirementName()), nil
+		return routeRequirement(c.GetRequirementName()), nil
 	})
 }
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
-	memory *memory
-	counts *counts
+	filter.NoteList
+	shared   *sharedState
+	counters *filterCounters
 
-	providers map[string]*provider
-	single    *provider // the only one; nil: there are several
-	places    locations // of all providers
-	outputs   []string  // the headers that their tokens fill
+	providers     map[string]*provider
+	soleProvider  *provider      // the only one; nil: there are several
+	locations     tokenLocations // of all providers
+	outputHeaders []string       // the headers that their tokens fill
 
-	rules           []rule
-	byName          map[string]*requirement // requirement_map
-	names           string                  // of these
-	byState         map[string]*requirement // filter_state_rules
-	state           string                  // the filter state that chooses one of them
-	bypassPreflight bool
-	silent          bool // strip_failure_response
+	rules                []requirementRule
+	requirementsByName   map[string]*requirement // requirement_map
+	requirementNames     string                  // of these
+	requirementsByState  map[string]*requirement // filter_state_rules
+	filterStateKey       string                  // the filter state that chooses one of them
+	bypassPreflight      bool
+	stripFailureResponse bool // strip_failure_response
 }
 
 // rule is a compiled RequirementRule.
-type rule struct {
+type requirementRule struct {
 	match    *route.Match
 	requires *requirement
 }
 
 // perRoute is a PerRouteConfig: the name of a requirement, "" for none.
-type perRoute string
+type routeRequirement string
 
-func compile(base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *memory) (filter.HTTP, error) {
+func compileFilter(base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *metrics.Stats, m *sharedState) (filter.HTTP, error) {
 	f := &httpFilter{
-		Named: name, memory: m, counts: newCounts(stats, base+"jwt_authn."+c.GetStatPrefix()), providers: map[string]*provider{},
-		byName: map[string]*requirement{}, byState: map[string]*requirement{}, state: c.GetFilterStateRules().GetName(),
-		names:           strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
-		bypassPreflight: c.GetBypassCorsPreflight(), silent: c.GetStripFailureResponse(),
+		Named: name, shared: m, counters: newFilterCounters(stats, base+"jwt_authn."+c.GetStatPrefix()), providers: map[string]*provider{},
+		requirementsByName: map[string]*requirement{}, requirementsByState: map[string]*requirement{}, filterStateKey: c.GetFilterStateRules().GetName(),
+		requirementNames: strings.Join(slices.Sorted(maps.Keys(c.GetRequirementMap())), ","),
+		bypassPreflight:  c.GetBypassCorsPreflight(), stripFailureResponse: c.GetStripFailureResponse(),
 	}
 	if err := f.compileProviders(c.GetProviders()); err != nil {
 		return nil, err
@@ -96,8 +96,8 @@ func compile(base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *
 		into map[string]*requirement
 		all  map[string]*jwtv3.JwtRequirement
 	}{
-		"requirement_map":             {f.byName, c.GetRequirementMap()},
-		"filter_state_rules.requires": {f.byState, c.GetFilterStateRules().GetRequires()},
+		"requirement_map":             {f.requirementsByName, c.GetRequirementMap()},
+		"filter_state_rules.requires": {f.requirementsByState, c.GetFilterStateRules().GetRequires()},
 	} {
 		for name, r := range from.all {
 			compiled, err := f.compileRequirement(r)
@@ -118,35 +118,35 @@ func compile(base string, name filter.Named, c *jwtv3.JwtAuthentication, stats *
 func (f *httpFilter) compileProviders(all map[string]*jwtv3.JwtProvider) error {
 	var configs []*jwtv3.JwtProvider
 	for _, name := range slices.Sorted(maps.Keys(all)) {
-		p, notes, err := newProvider(all[name], f.memory)
+		p, notes, err := newProvider(all[name], f.shared)
 		if err != nil {
 			return fmt.Errorf("providers[%q].%w", name, err)
 		}
 		for _, n := range notes {
-			f.Noted = append(f.Noted, fmt.Sprintf("providers[%q].%s", name, n))
+			f.NoteList = append(f.NoteList, fmt.Sprintf("providers[%q].%s", name, n))
 		}
 		f.providers[name] = p
-		f.outputs = append(f.outputs, p.output.names...)
+		f.outputHeaders = append(f.outputHeaders, p.output.headerNames...)
 		configs = append(configs, all[name])
 		if len(all) == 1 {
-			f.single = p
+			f.soleProvider = p
 		}
 	}
-	f.places = locationsOf(configs...)
-	slices.Sort(f.outputs)
-	f.outputs = slices.Compact(f.outputs)
+	f.locations = newTokenLocations(configs...)
+	slices.Sort(f.outputHeaders)
+	f.outputHeaders = slices.Compact(f.outputHeaders)
 	return nil
 }
 
 func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
-	m, notes, err := route.CompileMatch(c.GetMatch())
+	m, notes, err := route.CompileFilterMatch(c.GetMatch())
 	if err != nil {
 		return fmt.Errorf("%s.match.%w", field, err)
 	}
 	for _, n := range notes {
-		f.Noted = append(f.Noted, field+".match."+n)
+		f.NoteList = append(f.NoteList, field+".match."+n)
 	}
-	requires := f.byName[c.GetRequirementName()]
+	requires := f.requirementsByName[c.GetRequirementName()]
 	if requires == nil {
 		if name := c.GetRequirementName(); name != "" {
 			return fmt.Errorf("%s.requirement_name: %q is not in requirement_map", field, name)
@@ -157,72 +157,72 @@ func (f *httpFilter) compileRule(field string, c *jwtv3.RequirementRule) error {
 		}
 		requires = &r
 	}
-	f.rules = append(f.rules, rule{m, requires})
+	f.rules = append(f.rules, requirementRule{m, requires})
 	return nil
 }
 
 // check is the look at one request.
-type check struct {
-	x     *filter.Exchange
-	f     *httpFilter
-	now   time.Time
-	gone  bool   // the client gave up while keys were fetched
-	about *facts // of the token that was looked at last; nil: none could be read
+type requestCheck struct {
+	exchange      *filter.Exchange
+	filter        *httpFilter
+	now           time.Time
+	clientAborted bool              // the client gave up while keys were fetched
+	lastClaims    *registeredClaims // of the token that was looked at last; nil: none could be read
 	// unfetched is why there are no keys for it; "": there are.
-	unfetched string
+	jwksFailure string
 	// invalid is the header that a good token fills with what can't be sent; "": there is none.
-	invalid string
+	invalidHeader string
 }
 
 // Request looks for the tokens that the request must have.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	f.removeOutputs(x)
+	f.removeOutputHeaders(x)
 	if f.bypassPreflight && isPreflight(x.Request) { // browsers send no tokens with it
-		f.counts.bypassed.Inc()
-		f.counts.allowed.Inc()
+		f.counters.preflightBypassed.Inc()
+		f.counters.allowed.Inc()
 		return filter.Continue
 	}
-	r, err := f.required(x)
+	r, err := f.findRequirement(x)
 	if err != nil {
-		f.counts.denied.Inc()
-		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(), Details: details(err.Error()),
-			Cause: failures.RefusedConfig, Why: err.Error()}
-		if f.silent {
+		f.counters.denied.Inc()
+		reply := filter.Reply{Status: http.StatusForbidden, Body: "Failed JWT authentication: " + err.Error(), Details: responseCodeDetails(err.Error()),
+			Cause: failures.RefusedConfig, Reason: err.Error()}
+		if f.stripFailureResponse {
 			reply.Body = ""
 		}
 		return x.Reply(reply)
 	}
 	if r == nil {
-		f.counts.allowed.Inc()
+		f.counters.allowed.Inc()
 		return filter.Continue
 	}
-	c := &check{x: x, f: f, now: x.Record.Start} // a request that is looked at again later has the token that it had
-	path := x.Request.Path                       // tokens may be taken out of it
-	switch s := r.met(c); {
-	case c.gone:
+	c := &requestCheck{exchange: x, filter: f, now: x.Record.Start} // a request that is looked at again later has the token that it had
+	path := x.Request.Path                                          // tokens may be taken out of it
+	switch s := r.evaluate(c); {
+	case c.clientAborted:
 		return filter.Abandon
-	case s != valid:
-		f.counts.denied.Inc()
-		reply := f.refusal(x.Request, path, s)
-		reply.Cause, reply.Why = c.why(s)
+	case s != statusValid:
+		f.counters.denied.Inc()
+		reply := f.rejectionReply(x.Request, path, s)
+		reply.Cause, reply.Reason = c.failureReason(s)
 		return x.Reply(reply)
 	}
-	f.counts.allowed.Inc()
-	if c.invalid != "" {
-		return x.Reply(unsendable(c.invalid))
+	f.counters.allowed.Inc()
+	if c.invalidHeader != "" {
+		return x.Reply(invalidHeaderReply(c.invalidHeader))
 	}
 	return filter.Continue
 }
 
 // required finds the requirement for a request: that of its route, of the first rule that matches, or of its filter state. nil: none.
-func (f *httpFilter) required(x *filter.Exchange) (*requirement, error) {
-	if name, ok := x.PerRoute(f.Name()).(perRoute); ok {
+func (f *httpFilter) findRequirement(x *filter.Exchange) (*requirement, error) {
+	if name, ok := x.PerRoute(f.Name()).(routeRequirement); ok {
 		if name == "" {
 			return nil, nil
 		}
-		r := f.byName[string(name)]
+		r := f.requirementsByName[string(name)]
 		if r == nil {
-			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name, f.names) //nolint:staticcheck // Envoy's text
+			return nil, fmt.Errorf("Wrong requirement_name: %s. It should be one of [%s]", name, f.requirementNames) //nolint:staticcheck // Envoy's text
 		}
 		return r, nil
 	}
@@ -231,9 +231,9 @@ func (f *httpFilter) required(x *filter.Exchange) (*requirement, error) {
 			return r.requires, nil
 		}
 	}
-	if f.state != "" {
-		if v, ok := x.FilterState(f.state); ok {
-			return f.byState[v], nil
+	if f.filterStateKey != "" {
+		if v, ok := x.FilterState(f.filterStateKey); ok {
+			return f.requirementsByState[v], nil
 		}
 	}
 	return nil, nil
@@ -241,10 +241,10 @@ func (f *httpFilter) required(x *filter.Exchange) (*requirement, error) {
 
 // removeOutputs removes the headers that only tokens fill, even where the route wants no token. The route is chosen anew without them: it may
 // be for those whose token has a claim.
-func (f *httpFilter) removeOutputs(x *filter.Exchange) {
+func (f *httpFilter) removeOutputHeaders(x *filter.Exchange) {
 	fields := &x.Request.Fields
 	before := fields.Len()
-	for _, name := range f.outputs {
+	for _, name := range f.outputHeaders {
 		fields.DelName(name)
 	}
 	if fields.Len() < before {
@@ -262,17 +262,17 @@ func isPreflight(h *message.Head) bool {
 }
 
 // refusal is Envoy's answer.
-func (f *httpFilter) refusal(h *message.Head, path string, s status) filter.Reply {
-	r := filter.Reply{Status: http.StatusUnauthorized, Details: details(s.String())}
-	if s == wrongAudience {
+func (f *httpFilter) rejectionReply(h *message.Head, path string, s verifyStatus) filter.Reply {
+	r := filter.Reply{Status: http.StatusUnauthorized, Details: responseCodeDetails(s.String())}
+	if s == statusWrongAudience {
 		r.Status = http.StatusForbidden
 	}
-	if f.silent {
+	if f.stripFailureResponse {
 		return r
 	}
 	r.Body = s.String()
-	challenge := `Bearer realm="` + realm(h, path) + `"`
-	if s != missing {
+	challenge := `Bearer realm="` + challengeRealm(h, path) + `"`
+	if s != statusMissing {
 		challenge += `, error="invalid_token"`
 	}
 	r.Headers = []string{"www-authenticate", challenge}
@@ -280,56 +280,56 @@ func (f *httpFilter) refusal(h *message.Head, path string, s status) filter.Repl
 }
 
 // unsendable is Envoy's answer where a claim has a line break or the like, and a header should have it.
-func unsendable(header string) filter.Reply {
+func invalidHeaderReply(header string) filter.Reply {
 	return filter.Reply{
 		Status: http.StatusServiceUnavailable, Body: "invalid header value for: " + header, Flag: telemetry.FlagDownstreamProtocolError,
 		Details: "filter_removed_required_request_headers{invalid_header_value_for:_" + header + "}",
-		Cause:   failures.TokenRefused, Why: "a JWT claim is not a valid value for header " + header,
+		Cause:   failures.TokenRefused, Reason: "a JWT claim is not a valid value for header " + header,
 	}
 }
 
 // longestPath is how much of the path a client is told.
-const longestPath = 256
+const maxRealmPathLen = 256
 
 // realm is what the client asked for. It can't end the quoted text that it stands in.
-func realm(h *message.Head, path string) string {
+func challengeRealm(h *message.Head, path string) string {
 	if original, ok := h.Get("x-envoy-original-path"); ok {
 		path = original
 	}
 	proto, _ := h.Get("x-forwarded-proto")
-	return strings.NewReplacer(`"`, "%22", `\`, "%5C").Replace(proto + "://" + h.Authority + path[:min(len(path), longestPath)])
+	return strings.NewReplacer(`"`, "%22", `\`, "%5C").Replace(proto + "://" + h.Authority + path[:min(len(path), maxRealmPathLen)])
 }
 
-func details(text string) string {
+func responseCodeDetails(text string) string {
 	return "jwt_authn_access_denied{" + strings.ReplaceAll(text, " ", "_") + "}"
 }
 
 // counts are Envoy's counters of the filter.
-type counts struct{ allowed, denied, bypassed, fetches, failures, hits, misses *metrics.Counter }
+type filterCounters struct{ allowed, denied, preflightBypassed, fetchSuccesses, fetchFailures, cacheHits, cacheMisses *metrics.Counter }
 
-func newCounts(stats *metrics.Stats, base string) *counts {
+func newFilterCounters(stats *metrics.Stats, base string) *filterCounters {
 	counter := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
-	return &counts{
-		allowed: counter("allowed"), denied: counter("denied"), bypassed: counter("cors_preflight_bypassed"),
-		fetches: counter("jwks_fetch_success"), failures: counter("jwks_fetch_failed"), hits: counter("jwt_cache_hit"), misses: counter("jwt_cache_miss"),
+	return &filterCounters{
+		allowed: counter("allowed"), denied: counter("denied"), preflightBypassed: counter("cors_preflight_bypassed"),
+		fetchSuccesses: counter("jwks_fetch_success"), fetchFailures: counter("jwks_fetch_failed"), cacheHits: counter("jwt_cache_hit"), cacheMisses: counter("jwt_cache_miss"),
 	}
 }
 
 // fetched counts a fetch of keys; one that no request asked for has no counter.
-func (c *counts) fetched(err error) {
+func (c *filterCounters) recordFetch(err error) {
 	switch {
 	case c == nil:
 	case err == nil:
-		c.fetches.Inc()
+		c.fetchSuccesses.Inc()
 	default:
-		c.failures.Inc()
+		c.fetchFailures.Inc()
 	}
 }
 
-func (c *counts) remembered(hit bool) {
+func (c *filterCounters) recordCacheLookup(hit bool) {
 	if hit {
-		c.hits.Inc()
+		c.cacheHits.Inc()
 	} else {
-		c.misses.Inc()
+		c.cacheMisses.Inc()
 	}
 }

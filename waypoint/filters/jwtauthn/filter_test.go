@@ -18,27 +18,27 @@ import (
 
 // What istiod makes of a RequestAuthentication: no token passes, a good one says who the user is, any other is refused.
 func TestRequestAuthentication(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.provider(t, `,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, `,"normalize_payload_in_metadata":{"space_delimited_claims":["scope"]},"clear_route_cache":true,
 		"claim_to_headers":[{"header_name":"X-Sub","claim_name":"sub"},{"header_name":"x-plan","claim_name":"account.plan"}]`),
 		`,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 
 	x := New("GET", "/", "x-sub: forged")
-	if got := outcome(f, x); got != "" {
+	if got := runFilter(f, x); got != "" {
 		t.Errorf("without a token: %s", got)
 	}
 	if _, ok := x.Request.Get("x-sub"); ok {
 		t.Error("the endpoint sees what the client says of itself")
 	}
 
-	x = New("GET", "/", bearer(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
-	if got := outcome(f, x); got != "" {
+	x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","sub":"joe","scope":"read write","account":{"plan":"gold"}}`)))
+	if got := runFilter(f, x); got != "" {
 		t.Fatalf("with a token: %s", got)
 	}
-	if got := x.Metadata.Get(namespace, "payload", "sub").GetStringValue(); got != "joe" {
+	if got := x.Metadata.Get(metadataNamespace, "payload", "sub").GetStringValue(); got != "joe" {
 		t.Errorf("policies see the subject %q", got)
 	}
-	if got := x.Metadata.Get(namespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 || got[1].GetStringValue() != "write" {
+	if got := x.Metadata.Get(metadataNamespace, "payload", "scope").GetListValue().GetValues(); len(got) != 2 || got[1].GetStringValue() != "write" {
 		t.Errorf("policies see the scopes %v", got)
 	}
 	for name, want := range map[string]string{"x-sub": "joe", "x-plan": "gold", "authorization": ""} {
@@ -46,11 +46,11 @@ func TestRequestAuthentication(t *testing.T) {
 			t.Errorf("the endpoint sees %s: %q, want %q", name, got, want)
 		}
 	}
-	if LifeOf(x).Cleared != 1 {
+	if CallbacksOf(x).ClearRouteCalls != 1 {
 		t.Error("routes don't see the claims")
 	}
 
-	x = New("GET", "/a?b", bearer(w.sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")
+	x = New("GET", "/a?b", bearerHeader(w.sign(t, "RS256", `{"iss":"me","exp":1600000000}`)), "x-forwarded-proto: http")
 	if f.Request(x) != filter.Stop {
 		t.Fatal("an expired token passes")
 	}
@@ -62,12 +62,12 @@ func TestRequestAuthentication(t *testing.T) {
 }
 
 func TestAlgorithms(t *testing.T) {
-	w := newWorld(nil)
-	for alg := range algorithms {
-		keys, _ := json.Marshal(w.keys(t, alg))
-		f := w.filter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
+	w := newTestEnv(nil)
+	for alg := range keySpecsByAlg {
+		keys, _ := json.Marshal(w.jwksJSON(t, alg))
+		f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
 		good := w.sign(t, alg, `{"iss":"me"}`)
-		if got := outcome(f, New("GET", "/", bearer(good))); got != "" {
+		if got := runFilter(f, New("GET", "/", bearerHeader(good))); got != "" {
 			t.Errorf("%s: %s", alg, got)
 		}
 		for at := range 3 { // a bit of each section
@@ -75,7 +75,7 @@ func TestAlgorithms(t *testing.T) {
 			b, _ := base64.RawURLEncoding.DecodeString(parts[at])
 			b[len(b)/2] ^= 1
 			parts[at] = base64.RawURLEncoding.EncodeToString(b)
-			if outcome(f, New("GET", "/", bearer(strings.Join(parts, ".")))) == "" {
+			if runFilter(f, New("GET", "/", bearerHeader(strings.Join(parts, ".")))) == "" {
 				t.Errorf("%s: passes with section %d changed", alg, at)
 			}
 		}
@@ -83,10 +83,10 @@ func TestAlgorithms(t *testing.T) {
 }
 
 // A key that everybody knows can't be used as a secret, and a token must be signed.
-func TestForgedWithThePublicKey(t *testing.T) {
-	w := newWorld(nil)
+func TestAlgorithmConfusionIsRejected(t *testing.T) {
+	w := newTestEnv(nil)
 	var plain map[string][]map[string]any
-	if err := json.Unmarshal([]byte(w.keys(t, "RS256", "ES256", "EdDSA")), &plain); err != nil {
+	if err := json.Unmarshal([]byte(w.jwksJSON(t, "RS256", "ES256", "EdDSA")), &plain); err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range plain["keys"] {
@@ -95,8 +95,8 @@ func TestForgedWithThePublicKey(t *testing.T) {
 	}
 	public, _ := json.Marshal(plain)
 	keys, _ := json.Marshal(string(public))
-	f := w.filter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
-	if got := outcome(f, New("GET", "/", bearer(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
+	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
+	if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "" {
 		t.Fatalf("a good token: %s", got)
 	}
 	secrets := [][]byte{public}
@@ -109,8 +109,8 @@ func TestForgedWithThePublicKey(t *testing.T) {
 		}
 	}
 	for i, secret := range secrets {
-		forged := compact(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
-		if got := outcome(f, New("GET", "/", bearer(forged))); got != "401 Jwt verification fails" {
+		forged := signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: secret}, `{"iss":"me"}`, nil)
+		if got := runFilter(f, New("GET", "/", bearerHeader(forged))); got != "401 Jwt verification fails" {
 			t.Errorf("secret %d: %q", i, got)
 		}
 	}
@@ -118,7 +118,7 @@ func TestForgedWithThePublicKey(t *testing.T) {
 	for _, alg := range []string{"none", "None", "NONE", "", "rs256"} {
 		unsigned := encode([]byte(`{"alg":"`+alg+`"}`)) + "." + encode([]byte(`{"iss":"me"}`)) + "."
 		for _, signature := range []string{"", "AA"} {
-			if got := outcome(f, New("GET", "/", bearer(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
+			if got := runFilter(f, New("GET", "/", bearerHeader(unsigned+signature))); !strings.HasPrefix(got, "401 Jwt ") {
 				t.Errorf("%q: %q", alg, got)
 			}
 		}
@@ -126,10 +126,10 @@ func TestForgedWithThePublicKey(t *testing.T) {
 }
 
 // Tokens that the provider doesn't want, or that are none.
-func TestRefusals(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.provider(t, `,"audiences":["shop","https://api.example/"],"subjects":{"prefix":"j"},"max_lifetime":"3600s"`), "")
-	soon, encode := in(time.Minute), base64.RawURLEncoding.EncodeToString
+func TestInvalidTokensAreRejected(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, `,"audiences":["shop","https://api.example/"],"subjects":{"prefix":"j"},"max_lifetime":"3600s"`), "")
+	soon, encode := unixTimeAfter(time.Minute), base64.RawURLEncoding.EncodeToString
 	raw := func(header, payload string) string {
 		return encode([]byte(header)) + "." + encode([]byte(payload)) + ".AA"
 	}
@@ -140,11 +140,11 @@ func TestRefusals(t *testing.T) {
 		{w.sign(t, "RS256", `{"iss":"me","aud":"x","sub":"joe","exp":`+soon+`}`), "403 Audiences in Jwt are not allowed"},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"ann","exp":`+soon+`}`), "401 Jwt verification fails"},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe"}`), "401 Jwt verification fails"},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+in(2*time.Hour)+`}`), "401 Jwt verification fails"},
-		{w.sign(t, "RS256", good+`,"nbf":`+in(time.Hour)+`}`), "401 Jwt not yet valid"},
-		{w.sign(t, "RS256", good+`,"nbf":`+in(30*time.Second)+`}`), ""}, // clocks may be a minute apart
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+in(-30*time.Second)+`}`), ""},
-		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+in(-90*time.Second)+`}`), "401 Jwt is expired"},
+		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(2*time.Hour)+`}`), "401 Jwt verification fails"},
+		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(time.Hour)+`}`), "401 Jwt not yet valid"},
+		{w.sign(t, "RS256", good+`,"nbf":`+unixTimeAfter(30*time.Second)+`}`), ""}, // clocks may be a minute apart
+		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-30*time.Second)+`}`), ""},
+		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":`+unixTimeAfter(-90*time.Second)+`}`), "401 Jwt is expired"},
 		{w.sign(t, "RS256", `{"iss":"me","aud":"shop","sub":"joe","exp":0}`), "401 Jwt is expired"},
 		{w.sign(t, "RS256", `{"iss":"you"}`), "401 Jwt issuer is not configured"},
 		{w.sign(t, "ES256", good+`}`), "401 Jwks doesn't have key to match kid or alg from Jwt"},
@@ -170,22 +170,22 @@ func TestRefusals(t *testing.T) {
 		{raw(`{"alg":"RS256"}`, `{"aud":[1]}`), "401 Jwt payload [aud] field is not a string or string list"},
 	} {
 		for range 2 { // a token that was seen before is no better
-			if got := outcome(f, New("GET", "/", bearer(c.token))); got != c.want {
+			if got := runFilter(f, New("GET", "/", bearerHeader(c.token))); got != c.want {
 				t.Errorf("%.60s: %q, want %q", c.token, got, c.want)
 			}
 		}
 	}
-	if got := outcome(f, New("GET", "/")); got != "401 Jwt is missing" {
+	if got := runFilter(f, New("GET", "/")); got != "401 Jwt is missing" {
 		t.Error(got)
 	}
 }
 
 // Where tokens are looked for.
-func TestLocations(t *testing.T) {
-	w := newWorld(nil)
+func TestTokenLocations(t *testing.T) {
+	w := newTestEnv(nil)
 	good, bad := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"me"}`)
-	byDefault := w.filter(t, w.provider(t, `,"forward":true`), "")
-	chosen := w.filter(t, w.provider(t, `,"from_headers":[{"name":"X-Token"},{"name":"x-auth","value_prefix":"jwt="}],"from_params":["t"],"from_cookies":["c"]`), "")
+	byDefault := w.buildFilter(t, w.providerJSON(t, `,"forward":true`), "")
+	chosen := w.buildFilter(t, w.providerJSON(t, `,"from_headers":[{"name":"X-Token"},{"name":"x-auth","value_prefix":"jwt="}],"from_params":["t"],"from_cookies":["c"]`), "")
 	const none, wrong, two = "401 Jwt is missing", "401 Jwks doesn't have key to match kid or alg from Jwt", "401 Found multiple Jwt tokens"
 	const form = "401 Jwt is not in the form of Header.Payload.Signature with two dots and 3 sections"
 	for _, c := range []struct {
@@ -193,18 +193,18 @@ func TestLocations(t *testing.T) {
 		path, headers string
 		want          string
 	}{
-		{byDefault, "/", bearer(good), ""},
-		{byDefault, "/", "authorization: Basic x|" + bearer(good), ""},
+		{byDefault, "/", bearerHeader(good), ""},
+		{byDefault, "/", "authorization: Basic x|" + bearerHeader(good), ""},
 		{byDefault, "/", "authorization: bearer " + good, none},
 		{byDefault, "/?a=1&access_token=" + good, "", ""},
 		{byDefault, "/?access%5Ftoken=" + strings.ReplaceAll(good, ".", "%2e"), "", ""},
-		{byDefault, "/?access_token=" + bad, bearer(good), wrong},
+		{byDefault, "/?access_token=" + bad, bearerHeader(good), wrong},
 		{byDefault, "/?access_token=" + good + "&access_token=" + bad, "", two},
-		{byDefault, "/", bearer(good) + "|" + bearer(bad), form},
+		{byDefault, "/", bearerHeader(good) + "|" + bearerHeader(bad), form},
 		{byDefault, "/", "authorization: Bearer  " + good, "401 Jwt verification fails"},
-		{byDefault, "/", bearer(good) + ";", "401 Jwt signature is an invalid Base64url encoded"},
+		{byDefault, "/", bearerHeader(good) + ";", "401 Jwt signature is an invalid Base64url encoded"},
 		{byDefault, "/", "cookie: c=" + good, none},
-		{chosen, "/", bearer(good), none},
+		{chosen, "/", bearerHeader(good), none},
 		{chosen, "/", "x-token: " + good, ""},
 		{chosen, "/", "x-auth: a=b, jwt=" + good, ""},
 		{chosen, "/?t=" + good, "", ""},
@@ -216,23 +216,23 @@ func TestLocations(t *testing.T) {
 		if c.headers != "" {
 			lines = strings.Split(c.headers, "|")
 		}
-		if got := outcome(c.f, New("GET", c.path, lines...)); got != c.want {
+		if got := runFilter(c.f, New("GET", c.path, lines...)); got != c.want {
 			t.Errorf("%.30s %.60s: %q, want %q", c.path, c.headers, got, c.want)
 		}
 	}
 }
 
 // A backend does not see a token of the query, unless it is forwarded.
-func TestRemovedFromTheQuery(t *testing.T) {
-	w := newWorld(nil)
-	f, token := w.filter(t, w.provider(t, ""), ""), w.sign(t, "RS256", `{"iss":"me"}`)
+func TestTokenIsRemovedFromQuery(t *testing.T) {
+	w := newTestEnv(nil)
+	f, token := w.buildFilter(t, w.providerJSON(t, ""), ""), w.sign(t, "RS256", `{"iss":"me"}`)
 	for path, want := range map[string]string{
 		"/?access_token=" + token:                      "/",
 		"/a?z=%26&access%5Ftoken=" + token + "&b&a=?":  "/a?z=%26&b&a=?",
 		"/?access_token=" + token + "&access_token=x&": "/",
 	} {
 		x := New("GET", path)
-		if got := outcome(f, x); got != "" || x.Request.Path != want {
+		if got := runFilter(f, x); got != "" || x.Request.Path != want {
 			t.Errorf("%q, path %q, want %q", got, x.Request.Path, want)
 		}
 	}
@@ -240,8 +240,8 @@ func TestRemovedFromTheQuery(t *testing.T) {
 
 // Which requests need which tokens.
 func TestRequirements(t *testing.T) {
-	w := newWorld(nil)
-	keys, _ := json.Marshal(w.keys(t, "ES256"))
+	w := newTestEnv(nil)
+	keys, _ := json.Marshal(w.jwksJSON(t, "ES256"))
 	config := `,"requirement_map":{"both":{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}},"q":{"provider_name":"q"}},
 		"filter_state_rules":{"name":"who","requires":{"q":{"provider_name":"q"}}},"bypass_cors_preflight":true,
 		"rules":[{"match":{"path":"/health"}},{"match":{"prefix":"/both"},"requirement_name":"both"},
@@ -250,47 +250,47 @@ func TestRequirements(t *testing.T) {
 		{"match":{"prefix":"/missing"},"requires":{"allow_missing":{}}},{"match":{"prefix":"/failed"},"requires":{"allow_missing_or_failed":{}}},
 		{"match":{"prefix":"/aud"},"requires":{"provider_and_audiences":{"provider_name":"p","audiences":["x"]}}}]`
 	q := `{"issuer":"other","from_headers":[{"name":"x-q"}],"failed_status_in_metadata":"failed","local_jwks":{"inline_string":` + string(keys) + `}}`
-	f := Build(t, w.Compiler, "jwt", Parse(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.provider(t, "")+`,"q":`+q+`}`+config+`}`))
-	p, other := bearer(w.sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.sign(t, "ES256", `{"iss":"other"}`)
+	f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,"q":`+q+`}`+config+`}`))
+	p, other := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)), "x-q: "+w.sign(t, "ES256", `{"iss":"other"}`)
 	for _, c := range []struct{ path, headers, want string }{
 		{"/health", "", ""}, {"/health?x", "x-q: a.b.c", ""}, {"/else", "", ""},
 		{"/both", p + "|" + other, ""}, {"/both", p, "401 Jwt is missing"}, {"/both", other, "401 Jwt is missing"},
-		{"/any", p, ""}, {"/any", other, ""}, {"/any", "", "401 Jwt is missing"}, {"/any", "x-q: a", "401 " + badFormat.String()},
+		{"/any", p, ""}, {"/any", other, ""}, {"/any", "", "401 Jwt is missing"}, {"/any", "x-q: a", "401 " + statusBadFormat.String()},
 		{"/required", "", "401 Jwt is missing"}, {"/required", other, "401 Jwt is missing"}, {"/required", p, ""}, {"/required", p + "|" + other, ""},
-		{"/required", p + "|x-q: a", "401 " + badFormat.String()},
-		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + badFormat.String()}, {"/missing", p + "|x-q: a", "401 " + badFormat.String()},
+		{"/required", p + "|x-q: a", "401 " + statusBadFormat.String()},
+		{"/missing", "", ""}, {"/missing", p, ""}, {"/missing", "x-q: a", "401 " + statusBadFormat.String()}, {"/missing", p + "|x-q: a", "401 " + statusBadFormat.String()},
 		{"/failed", "", ""}, {"/failed", "x-q: a", ""}, {"/aud", p, "403 Audiences in Jwt are not allowed"},
 	} {
 		var lines []string
 		if c.headers != "" {
 			lines = strings.Split(c.headers, "|")
 		}
-		if got := outcome(f, New("GET", c.path, lines...)); got != c.want {
+		if got := runFilter(f, New("GET", c.path, lines...)); got != c.want {
 			t.Errorf("%s %.40s: %q, want %q", c.path, c.headers, got, c.want)
 		}
 	}
 
 	x := New("GET", "/else")
 	x.State.Set("who", "q", filter.NotShared)
-	if got := outcome(f, x); got != "401 Jwt is missing" {
+	if got := runFilter(f, x); got != "401 Jwt is missing" {
 		t.Errorf("by filter state: %q", got)
 	}
 	x = New("OPTIONS", "/any", "origin: http://a", "access-control-request-method: GET")
-	if got := outcome(f, x); got != "" {
+	if got := runFilter(f, x); got != "" {
 		t.Errorf("a preflight: %q", got)
 	}
 	for config, want := range map[string]string{
 		`{"disabled":true}`: "", `{"requirement_name":"q"}`: "401 Jwt is missing",
 		`{"requirement_name":"x"}`: "403 Failed JWT authentication: Wrong requirement_name: x. It should be one of [both,q]",
 	} {
-		perRoute, err := w.NewRoute(Parse(t, &jwtv3.PerRouteConfig{}, config))
+		perRoute, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, path := range []string{"/any", "/else"} { // whatever the rules say of it
 			x := New("GET", path)
-			Route(x, perRoute)
-			if got := outcome(f, x); got != want {
+			SetPerRoute(x, perRoute)
+			if got := runFilter(f, x); got != want {
 				t.Errorf("%s: %s: %q, want %q", config, path, got, want)
 			}
 		}
@@ -299,19 +299,19 @@ func TestRequirements(t *testing.T) {
 
 // What claims look like in headers.
 func TestClaimsInHeaders(t *testing.T) {
-	w := newWorld(nil)
+	w := newTestEnv(nil)
 	var to []string
 	for _, name := range []string{"s", "i", "max", "f", "b", "l", "o", "e", "crlf", "none"} {
 		to = append(to, fmt.Sprintf(`{"header_name":"x-%s","claim_name":"%s"}`, name, name))
 	}
 	to = append(to, `{"header_name":"x-path","claim_path":[{"key":"a.b"},{"key":"c"}]}`, `{"header_name":"Content-Length","claim_name":"i"}`)
-	f := w.filter(t, w.provider(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+strings.Join(to, ",")+`]`), "")
+	f := w.buildFilter(t, w.providerJSON(t, `,"forward_payload_header":"x-all","pad_forward_payload_header":true,"claim_to_headers":[`+strings.Join(to, ",")+`]`), "")
 	if n := Notes(f); len(n) != 1 || !strings.Contains(n[0], "content-length") {
 		t.Errorf("notes %q", n)
 	}
 	const claims = `{"iss":"me","s":"joe","i":7,"max":18446744073709551616,"f":-1.5,"b":true,"l":["a",1],"o":{"k":"v"},"e":"","a.b":{"c":"d"}}`
-	x := New("GET", "/", bearer(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
-	if got := outcome(f, x); got != "" {
+	x := New("GET", "/", bearerHeader(w.sign(t, "RS256", claims)), "x-none: forged", "content-length: 0")
+	if got := runFilter(f, x); got != "" {
 		t.Fatal(got)
 	}
 	encode := base64.StdEncoding.EncodeToString
@@ -324,16 +324,16 @@ func TestClaimsInHeaders(t *testing.T) {
 		}
 	}
 	for range 2 { // the second time the token is remembered
-		x = New("GET", "/", bearer(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
-		if got := outcome(f, x); got != "503 invalid header value for: x-crlf" {
+		x = New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me","crlf":"a\r\nx-admin: 1"}`)))
+		if got := runFilter(f, x); got != "503 invalid header value for: x-crlf" {
 			t.Errorf("a line break: %q", got)
 		}
 	}
 }
 
 // What a filter can't do makes its chain refuse.
-func TestConfigurationThatCannotBeHonoured(t *testing.T) {
-	w := newWorld(nil)
+func TestUnsupportedConfigIsRejected(t *testing.T) {
+	w := newTestEnv(nil)
 	for config, want := range map[string]string{
 		`{"providers":{"p":{"local_jwks":{"filename":"/keys"}}}}`:                                                  `providers["p"].local_jwks: must be inline`,
 		`{"providers":{"p":{"remote_jwks":{"http_uri":{"uri":"keys","cluster":"c","timeout":"1s"}}}}}`:             `providers["p"].remote_jwks.http_uri.uri: "keys"`,
@@ -343,16 +343,16 @@ func TestConfigurationThatCannotBeHonoured(t *testing.T) {
 		`{"rules":[{"match":{"safe_regex":{"regex":"("}}}]}`:                                                       `rules[0].match.safe_regex`,
 		`{"requirement_map":{"x":{"requires_all":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}}`: `requirement_map["x"]: requirements[0]: provider "p"`,
 	} {
-		if _, err := w.New("jwt", Parse(t, &jwtv3.JwtAuthentication{}, config)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := w.New("jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, config)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", config, err, want)
 		}
 	}
 	// Keys that are none refuse the tokens, not the chain: requests without one go on.
-	f := w.filter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`, `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":"{}"}}`, `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
 	if n := Notes(f); len(n) != 1 {
 		t.Errorf("notes %q", n)
 	}
-	if got := outcome(f, New("GET", "/")) + outcome(f, New("GET", "/", bearer(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
+	if got := runFilter(f, New("GET", "/")) + runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`)))); got != "401 Jwks doesn't have any valid public key" {
 		t.Error(got)
 	}
 }

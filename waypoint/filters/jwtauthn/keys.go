@@ -15,10 +15,10 @@ import (
 )
 
 // algorithm says which keys an algorithm is for.
-type algorithm struct{ keyType, curve string }
+type keySpec struct{ keyType, curve string }
 
 // algorithms are those that Envoy takes. "none" is not among them.
-var algorithms = map[string]algorithm{
+var keySpecsByAlg = map[string]keySpec{
 	"RS256": {keyType: "RSA"}, "RS384": {keyType: "RSA"}, "RS512": {keyType: "RSA"},
 	"PS256": {keyType: "RSA"}, "PS384": {keyType: "RSA"}, "PS512": {keyType: "RSA"},
 	"ES256": {"EC", "P-256"}, "ES384": {"EC", "P-384"}, "ES512": {"EC", "P-521"},
@@ -27,29 +27,29 @@ var algorithms = map[string]algorithm{
 }
 
 // keySet is a JWKS. It is immutable, and has at least one key.
-type keySet struct{ keys []key }
+type keySet struct{ keys []verificationKey }
 
-type key struct {
+type verificationKey struct {
 	id, alg string // "": any
-	algorithm
-	public any // as go-jose takes it
+	keySpec
+	material any // as go-jose takes it
 }
 
 // fits tells whether a token says that the key is its own. A token without a key's name may be that of any.
-func (k *key) fits(t *token) bool {
+func (k *verificationKey) matchesToken(t *parsedToken) bool {
 	return (t.kid == "" || k.id == "" || k.id == t.kid) && (k.alg == "" || k.alg == t.alg)
 }
 
 // parseKeys reads a JWKS, or an object whose names are key ids and whose values certificates. As in Envoy, a key that is not understood
 // is left out, as long as there is another one.
-func parseKeys(text []byte) (*keySet, error) {
-	doc, ok := object(text)
+func parseJWKS(text []byte) (*keySet, error) {
+	doc, ok := parseJSONObject(text)
 	if !ok {
 		return nil, errors.New("not a JSON object")
 	}
 	field, ok := doc.Fields["keys"]
 	if !ok {
-		return parseCertificates(doc)
+		return parseCertificateMap(doc)
 	}
 	list, ok := field.GetKind().(*structpb.Value_ListValue)
 	if !ok {
@@ -58,7 +58,7 @@ func parseKeys(text []byte) (*keySet, error) {
 	set := &keySet{}
 	var errs []error
 	for i, v := range list.ListValue.GetValues() {
-		k, err := parseKey(v.GetStructValue())
+		k, err := parseJWK(v.GetStructValue())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("keys[%d]: %w", i, err))
 			continue
@@ -72,17 +72,17 @@ func parseKeys(text []byte) (*keySet, error) {
 }
 
 // parseKey reads a JWK. Only what makes the key is looked at: a certificate beside it, which may be out of date, is not.
-func parseKey(s *structpb.Struct) (k key, err error) {
+func parseJWK(s *structpb.Struct) (k verificationKey, err error) {
 	var ok bool
-	if k.keyType, ok = stringOf(s, "kty"); !ok || k.keyType == "" {
+	if k.keyType, ok = stringField(s, "kty"); !ok || k.keyType == "" {
 		return k, errors.New("kty is missing")
 	}
-	k.id, _ = stringOf(s, "kid")
-	k.alg, _ = stringOf(s, "alg")
-	if k.curve, ok = stringOf(s, "crv"); !ok {
+	k.id, _ = stringField(s, "kid")
+	k.alg, _ = stringField(s, "alg")
+	if k.curve, ok = stringField(s, "crv"); !ok {
 		return k, errors.New("crv is not a string")
 	}
-	a, known := algorithms[k.alg]
+	a, known := keySpecsByAlg[k.alg]
 	if k.keyType == "EC" && k.curve == "" { // Envoy does without it
 		k.curve = "P-256"
 		if known {
@@ -94,7 +94,7 @@ func parseKey(s *structpb.Struct) (k key, err error) {
 	}
 	bare := map[string]string{"kty": k.keyType, "crv": k.curve}
 	for _, name := range []string{"n", "e", "x", "y", "k"} {
-		if v, _ := stringOf(s, name); v != "" {
+		if v, _ := stringField(s, name); v != "" {
 			bare[name] = strings.TrimRight(v, "=")
 		}
 	}
@@ -109,12 +109,12 @@ func parseKey(s *structpb.Struct) (k key, err error) {
 	if secret, ok := jwk.Key.([]byte); ok && len(secret) == 0 || !ok && !jwk.Valid() {
 		return k, errors.New("invalid key")
 	}
-	k.public = jwk.Key
+	k.material = jwk.Key
 	return k, nil
 }
 
 // parseCertificates reads keys as Google publishes them for its service accounts: all of them must be RSA keys.
-func parseCertificates(doc *structpb.Struct) (*keySet, error) {
+func parseCertificateMap(doc *structpb.Struct) (*keySet, error) {
 	set := &keySet{}
 	for id, v := range doc.Fields {
 		block, _ := pem.Decode([]byte(v.GetStringValue()))
@@ -129,7 +129,7 @@ func parseCertificates(doc *structpb.Struct) (*keySet, error) {
 		if !ok {
 			return nil, fmt.Errorf("certificate %q has no RSA key", id)
 		}
-		set.keys = append(set.keys, key{id: id, algorithm: algorithm{keyType: "RSA"}, public: public})
+		set.keys = append(set.keys, verificationKey{id: id, keySpec: keySpec{keyType: "RSA"}, material: public})
 	}
 	if len(set.keys) == 0 {
 		return nil, errors.New("field [keys] is missing")
@@ -138,27 +138,27 @@ func parseCertificates(doc *structpb.Struct) (*keySet, error) {
 }
 
 // verify looks for a key that has signed the token.
-func (s *keySet) verify(t *token) status {
-	if !slices.ContainsFunc(s.keys, func(k key) bool { return k.fits(t) }) {
-		return unknownKey
+func (s *keySet) verify(t *parsedToken) verifyStatus {
+	if !slices.ContainsFunc(s.keys, func(k verificationKey) bool { return k.matchesToken(t) }) {
+		return statusUnknownKey
 	}
-	if strings.ContainsAny(t.signed, space) { // which was not there when it was signed
-		return notVerified
+	if strings.ContainsAny(t.compactJWS, asciiWhitespace) { // which was not there when it was signed
+		return statusVerificationFailed
 	}
-	jws, err := jose.ParseSignedCompact(t.signed, []jose.SignatureAlgorithm{jose.SignatureAlgorithm(t.alg)})
+	jws, err := jose.ParseSignedCompact(t.compactJWS, []jose.SignatureAlgorithm{jose.SignatureAlgorithm(t.alg)})
 	if err != nil {
-		return notVerified
+		return statusVerificationFailed
 	}
-	wants := algorithms[t.alg]
+	wants := keySpecsByAlg[t.alg]
 	for i := range s.keys {
 		// An algorithm never gets a key of another type: with a public key as its secret, an HMAC could be made by anybody.
 		k := &s.keys[i]
-		if !k.fits(t) || k.keyType != wants.keyType || wants.curve != "" && k.curve != wants.curve {
+		if !k.matchesToken(t) || k.keyType != wants.keyType || wants.curve != "" && k.curve != wants.curve {
 			continue
 		}
-		if _, err := jws.Verify(k.public); err == nil {
-			return valid
+		if _, err := jws.Verify(k.material); err == nil {
+			return statusValid
 		}
 	}
-	return notVerified
+	return statusVerificationFailed
 }

@@ -11,82 +11,82 @@ import (
 )
 
 // kind is a kind of place for tokens.
-type kind uint8
+type locationKind uint8
 
 const (
-	inHeader kind = iota
-	inQuery
-	inCookie
+	locationHeader locationKind = iota
+	locationQuery
+	locationCookie
 )
 
 // location is a place where requests may have a token.
-type location struct {
-	kind         kind
+type tokenLocation struct {
+	kind         locationKind
 	name, prefix string // the prefix is for headers
 	issuers      []string
 	anyIssuer    bool
 }
 
-func (l *location) allows(issuer string) bool {
+func (l *tokenLocation) allowsIssuer(issuer string) bool {
 	return l.anyIssuer || slices.Contains(l.issuers, issuer)
 }
 
 // locations are in the order in which Envoy looks: headers, the query, cookies, each by name.
-type locations []location
+type tokenLocations []tokenLocation
 
 // found is a token that a request has.
-type found struct {
-	*location
-	text string
+type extractedToken struct {
+	*tokenLocation
+	raw string
 	// more tells that the query or the cookies have another token of the same name. The endpoint might take that one.
-	more bool
+	hasDuplicate bool
 }
 
 // locationsOf lists where the providers look for tokens. Providers that look in the same place share it.
-func locationsOf(providers ...*jwtv3.JwtProvider) (all locations) {
+func newTokenLocations(providers ...*jwtv3.JwtProvider) (all tokenLocations) {
 	for _, p := range providers {
-		add := func(k kind, name, prefix string) {
-			i := slices.IndexFunc(all, func(l location) bool { return l.kind == k && l.name == name && l.prefix == prefix })
+		add := func(k locationKind, name, prefix string) {
+			i := slices.IndexFunc(all, func(l tokenLocation) bool { return l.kind == k && l.name == name && l.prefix == prefix })
 			if i < 0 {
 				i = len(all)
-				all = append(all, location{kind: k, name: name, prefix: prefix})
+				all = append(all, tokenLocation{kind: k, name: name, prefix: prefix})
 			}
 			all[i].issuers = append(all[i].issuers, p.GetIssuer())
 			all[i].anyIssuer = all[i].anyIssuer || p.GetIssuer() == ""
 		}
 		for _, h := range p.GetFromHeaders() {
-			add(inHeader, strings.ToLower(h.GetName()), h.GetValuePrefix())
+			add(locationHeader, strings.ToLower(h.GetName()), h.GetValuePrefix())
 		}
 		for _, name := range p.GetFromParams() {
-			add(inQuery, name, "")
+			add(locationQuery, name, "")
 		}
 		for _, name := range p.GetFromCookies() {
-			add(inCookie, name, "")
+			add(locationCookie, name, "")
 		}
 		if len(p.GetFromHeaders())+len(p.GetFromParams())+len(p.GetFromCookies()) == 0 {
-			add(inHeader, "authorization", "Bearer ")
-			add(inQuery, "access_token", "")
+			add(locationHeader, "authorization", "Bearer ")
+			add(locationQuery, "access_token", "")
 		}
 	}
-	slices.SortStableFunc(all, func(a, b location) int {
+	slices.SortStableFunc(all, func(a, b tokenLocation) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), strings.Compare(a.name+a.prefix, b.name+b.prefix))
 	})
 	return all
 }
 
 // find appends the tokens of a request to list.
-func (all locations) find(h *message.Head, list []found) []found {
+func (all tokenLocations) findTokens(h *message.Head, list []extractedToken) []extractedToken {
 	for i := range all {
 		l := &all[i]
-		f := found{location: l}
+		f := extractedToken{tokenLocation: l}
 		ok := false
 		switch l.kind {
-		case inHeader:
-			f.text, ok = l.inHeader(h)
-		case inQuery:
-			f.text, f.more, ok = h.Parameter(l.name, message.Decoded)
-		case inCookie:
-			f.text, f.more, ok = h.Cookie(l.name)
+		case locationHeader:
+			f.raw, ok = l.extractFromHeader(h)
+		case locationQuery:
+			f.raw, f.hasDuplicate, ok = h.QueryParam(l.name, message.PercentDecode)
+		case locationCookie:
+			f.raw, f.hasDuplicate, ok = h.Cookie(l.name)
 		}
 		if ok {
 			list = append(list, f)
@@ -96,7 +96,7 @@ func (all locations) find(h *message.Head, list []found) []found {
 }
 
 // inHeader reads all lines as one. All that follows the prefix, wherever that is, is the token.
-func (l *location) inHeader(h *message.Head) (text string, ok bool) {
+func (l *tokenLocation) extractFromHeader(h *message.Head) (text string, ok bool) {
 	if text, ok = h.Joined(l.name); !ok || l.prefix == "" {
 		return text, ok
 	}
@@ -105,12 +105,12 @@ func (l *location) inHeader(h *message.Head) (text string, ok bool) {
 }
 
 // remove takes the token out of the request. Those of cookies stay, as in Envoy.
-func (l *location) remove(h *message.Head) {
+func (l *tokenLocation) removeToken(h *message.Head) {
 	switch l.kind {
-	case inHeader:
+	case locationHeader:
 		h.Fields.DelName(l.name)
-	case inQuery:
-		h.DelParameter(l.name)
-	case inCookie:
+	case locationQuery:
+		h.DelQueryParam(l.name)
+	case locationCookie:
 	}
 }

@@ -20,12 +20,12 @@ import (
 )
 
 // output is what a provider makes of a token's claims.
-type output struct {
-	payload string // the header that gets all of them; "": none
-	padded  bool
-	claims  []claimHeader
-	names   []string // of the headers
-	lists   []string // claims that are lists in one text, divided by spaces
+type claimOutput struct {
+	payloadHeader        string // the header that gets all of them; "": none
+	padPayload           bool
+	claimHeaders         []claimHeader
+	headerNames          []string // of the headers
+	spaceDelimitedClaims []string // claims that are lists in one text, divided by spaces
 }
 
 type claimHeader struct {
@@ -33,22 +33,22 @@ type claimHeader struct {
 	path   []string
 }
 
-func newOutput(c *jwtv3.JwtProvider) (o output, notes []string) {
-	o = output{padded: c.GetPadForwardPayloadHeader(), lists: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims()}
+func newClaimOutput(c *jwtv3.JwtProvider) (o claimOutput, notes []string) {
+	o = claimOutput{padPayload: c.GetPadForwardPayloadHeader(), spaceDelimitedClaims: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims()}
 	// A header that says where a message ends, or which host is meant, can't be a claim.
 	name := func(field, s string) (string, bool) {
 		s = strings.ToLower(s)
-		if !callout.Sendable(s, "") {
+		if !callout.CanSendHeader(s, "") {
 			notes = append(notes, fmt.Sprintf("%s: header %q cannot be set", field, s))
 			return "", false
 		}
-		if !slices.Contains(o.names, s) {
-			o.names = append(o.names, s)
+		if !slices.Contains(o.headerNames, s) {
+			o.headerNames = append(o.headerNames, s)
 		}
 		return s, true
 	}
 	if h := c.GetForwardPayloadHeader(); h != "" {
-		o.payload, _ = name("forward_payload_header", h)
+		o.payloadHeader, _ = name("forward_payload_header", h)
 	}
 	for i, to := range c.GetClaimToHeaders() {
 		field := fmt.Sprintf("claim_to_headers[%d]", i)
@@ -63,22 +63,22 @@ func newOutput(c *jwtv3.JwtProvider) (o output, notes []string) {
 				path = append(path, s.GetKey())
 			}
 		}
-		o.claims = append(o.claims, claimHeader{h, path})
+		o.claimHeaders = append(o.claimHeaders, claimHeader{h, path})
 	}
 	return o, notes
 }
 
 // headers are the names and values that a request gets. No request may go on for which a value can't be sent: invalid is that header's name.
-func (o *output) headers(t *token) (list []string, invalid string) {
-	if o.payload != "" {
-		v := t.payload
-		if o.padded {
+func (o *claimOutput) buildHeaders(t *parsedToken) (list []string, invalid string) {
+	if o.payloadHeader != "" {
+		v := t.encodedPayload
+		if o.padPayload {
 			v += strings.Repeat("=", (4-len(v)%4)%4)
 		}
-		list = append(list, o.payload, v)
+		list = append(list, o.payloadHeader, v)
 	}
-	for _, c := range o.claims {
-		switch s := text(filter.Walk(t.claims, c.path)); {
+	for _, c := range o.claimHeaders {
+		switch s := claimHeaderValue(filter.Walk(t.claims, c.path)); {
 		case s == "":
 		case strings.ContainsFunc(s, isControl): // a line break would begin another header
 			invalid = cmp.Or(invalid, c.header)
@@ -92,7 +92,7 @@ func (o *output) headers(t *token) (list []string, invalid string) {
 func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
 
 // text is a claim in a header: objects and lists are JSON in base64.
-func text(v *structpb.Value) string {
+func claimHeaderValue(v *structpb.Value) string {
 	switch v := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		return v.StringValue
@@ -115,9 +115,9 @@ func text(v *structpb.Value) string {
 }
 
 // normalised returns the claims as policies look at them: those that are lists in one text become lists.
-func (o *output) normalised(claims *structpb.Struct) *structpb.Struct {
+func (o *claimOutput) normalizeClaims(claims *structpb.Struct) *structpb.Struct {
 	out := claims
-	for _, name := range o.lists {
+	for _, name := range o.spaceDelimitedClaims {
 		v, ok := claims.GetFields()[name].GetKind().(*structpb.Value_StringValue)
 		if !ok {
 			continue
@@ -141,23 +141,23 @@ func (o *output) normalised(claims *structpb.Struct) *structpb.Struct {
 
 const (
 	// accountedToken and accountedValue are about what a token takes beside its text, and a value of its claims.
-	accountedToken = 512
-	accountedValue = 160
+	tokenOverheadBytes = 512
+	valueOverheadBytes = 160
 )
 
 // sizeOf is about what a value takes in memory.
-func sizeOf(v *structpb.Value) int {
-	n := accountedValue
+func estimateValueSize(v *structpb.Value) int {
+	n := valueOverheadBytes
 	switch v := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
 		n += len(v.StringValue)
 	case *structpb.Value_ListValue:
 		for _, e := range v.ListValue.GetValues() {
-			n += sizeOf(e)
+			n += estimateValueSize(e)
 		}
 	case *structpb.Value_StructValue:
 		for k, e := range v.StructValue.GetFields() {
-			n += len(k) + sizeOf(e)
+			n += len(k) + estimateValueSize(e)
 		}
 	}
 	return n

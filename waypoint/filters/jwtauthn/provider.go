@@ -20,45 +20,45 @@ import (
 )
 
 // defaultSkew is how far clocks may be apart, in seconds.
-const defaultSkew = 60
+const defaultClockSkewSeconds = 60
 
 // provider is a compiled JwtProvider: whose tokens are good, and what becomes of them.
 type provider struct {
-	number    uint64
-	issuer    string
-	audiences audiences
-	subjects  *route.Names // nil: any
-	skew      uint64
-	expires   bool          // a token must say until when it is good
-	lifetime  time.Duration // for how long it may be good from now; 0: any
-	places    locations
+	id                uint64
+	issuer            string
+	audiences         audienceList
+	subjects          *route.NameMatcher // nil: any
+	clockSkewSeconds  uint64
+	requireExpiration bool          // a token must say until when it is good
+	maxLifetime       time.Duration // for how long it may be good from now; 0: any
+	locations         tokenLocations
 
-	local  *keySet // nil: there are none
-	remote *remote // nil: keys are local
+	localKeys *keySet      // nil: there are none
+	fetcher   *jwksFetcher // nil: keys are local
 
-	forward           bool
-	output            output
-	clearRoute        bool
-	payloadKey        string // in the metadata; "": not there
-	headerKey, failed string // likewise
+	forwardToken                       bool
+	output                             claimOutput
+	clearRoute                         bool
+	payloadMetadataKey                 string // in the metadata; "": not there
+	headerMetadataKey, failedStatusKey string // likewise
 }
 
 // audiences are those that a token may have. None: any.
-type audiences []string
+type audienceList []string
 
-func newAudiences(list []string) (a audiences) {
+func newAudienceList(list []string) (a audienceList) {
 	for _, s := range list {
-		a = append(a, bareAudience(s))
+		a = append(a, normalizeAudience(s))
 	}
 	return a
 }
 
-func (a audiences) allow(list []string) bool {
-	return len(a) == 0 || slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, bareAudience(s)) })
+func (a audienceList) allowsAny(list []string) bool {
+	return len(a) == 0 || slices.ContainsFunc(list, func(s string) bool { return slices.Contains(a, normalizeAudience(s)) })
 }
 
 // bareAudience takes off what Envoy does not compare: the scheme of a URL, and a slash at the end.
-func bareAudience(s string) string {
+func normalizeAudience(s string) string {
 	if rest, ok := strings.CutPrefix(s, "http://"); ok {
 		s = rest
 	} else {
@@ -67,203 +67,203 @@ func bareAudience(s string) string {
 	return strings.TrimSuffix(s, "/")
 }
 
-func newProvider(c *jwtv3.JwtProvider, m *memory) (p *provider, notes []string, err error) {
+func newProvider(c *jwtv3.JwtProvider, m *sharedState) (p *provider, notes []string, err error) {
 	p = &provider{
-		number: m.providers.Add(1), issuer: c.GetIssuer(), audiences: newAudiences(c.GetAudiences()),
-		skew:    cmp.Or(uint64(c.GetClockSkewSeconds()), defaultSkew),
-		expires: c.GetRequireExpiration() || c.GetMaxLifetime() != nil, lifetime: c.GetMaxLifetime().AsDuration(),
-		places: locationsOf(c), forward: c.GetForward(), clearRoute: c.GetClearRouteCache(),
-		payloadKey: c.GetPayloadInMetadata(), headerKey: c.GetHeaderInMetadata(), failed: c.GetFailedStatusInMetadata(),
+		id: m.lastProviderID.Add(1), issuer: c.GetIssuer(), audiences: newAudienceList(c.GetAudiences()),
+		clockSkewSeconds:  cmp.Or(uint64(c.GetClockSkewSeconds()), defaultClockSkewSeconds),
+		requireExpiration: c.GetRequireExpiration() || c.GetMaxLifetime() != nil, maxLifetime: c.GetMaxLifetime().AsDuration(),
+		locations: newTokenLocations(c), forwardToken: c.GetForward(), clearRoute: c.GetClearRouteCache(),
+		payloadMetadataKey: c.GetPayloadInMetadata(), headerMetadataKey: c.GetHeaderInMetadata(), failedStatusKey: c.GetFailedStatusInMetadata(),
 	}
 	if s := c.GetSubjects(); s != nil {
-		names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{s}})
+		names, err := route.CompileNameMatcher(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{s}})
 		if err != nil {
 			return nil, nil, fmt.Errorf("subjects: %w", err)
 		}
 		p.subjects = &names
 	}
-	p.output, notes = newOutput(c)
+	p.output, notes = newClaimOutput(c)
 	switch keys := c.GetJwksSourceSpecifier().(type) {
 	case *jwtv3.JwtProvider_RemoteJwks:
-		s, err := newSource(keys.RemoteJwks)
+		s, err := newJWKSSource(keys.RemoteJwks)
 		if err != nil {
 			return nil, nil, fmt.Errorf("remote_jwks.%w", err)
 		}
-		p.remote = m.remote(s)
+		p.fetcher = m.fetcherFor(s)
 	case *jwtv3.JwtProvider_LocalJwks:
-		text, err := callout.Inline(keys.LocalJwks)
+		text, err := callout.InlineData(keys.LocalJwks)
 		if err != nil {
 			return nil, nil, fmt.Errorf("local_jwks: %w", err)
 		}
-		if p.local, err = parseKeys(text); err != nil { // requests without a token go on
+		if p.localKeys, err = parseJWKS(text); err != nil { // requests without a token go on
 			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
-		} else if why := p.local.unfetched(); why != "" {
-			notes = append(notes, "local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+why)
+		} else if reason := p.localKeys.placeholderReason(); reason != "" {
+			notes = append(notes, "local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+reason)
 		}
 	}
 	return p, notes, nil
 }
 
 // accepted is a verified token with all that a request takes from it. Requests share it: nobody changes it.
-type accepted struct {
-	facts
-	text    string
-	set     *keySet // which verified it
-	headers []string
-	invalid string          // the header that can't be sent; "": none
-	payload *structpb.Value // for the metadata; nil: it is not wanted
-	header  *structpb.Value
-	size    int // in memory, about
+type verifiedToken struct {
+	registeredClaims
+	raw             string
+	verifiedBy      *keySet // which verified it
+	headers         []string
+	invalidHeader   string          // the header that can't be sent; "": none
+	payloadMetadata *structpb.Value // for the metadata; nil: it is not wanted
+	headerMetadata  *structpb.Value
+	size            int // in memory, about
 }
 
 // take verifies one token of the request. what it proves is a, which may be there when the status is bad.
-func (p *provider) take(c *check, f *found, wanted audiences) (*accepted, status) {
-	a := c.f.memory.tokens.get(p.number, f.text)
-	c.f.counts.remembered(a != nil)
-	var t *token
+func (p *provider) verifyToken(c *requestCheck, f *extractedToken, wanted audienceList) (*verifiedToken, verifyStatus) {
+	a := c.filter.shared.tokenCache.get(p.id, f.raw)
+	c.filter.counters.recordCacheLookup(a != nil)
+	var t *parsedToken
 	if a != nil {
-		c.about = &a.facts
+		c.lastClaims = &a.registeredClaims
 	} else {
-		var s status
+		var s verifyStatus
 		// It may stay for long, and the request's text is part of a larger one.
-		if t, s = parse(strings.Clone(f.text)); s != valid {
+		if t, s = parseToken(strings.Clone(f.raw)); s != statusValid {
 			return nil, s
 		}
-		c.about = &t.facts
+		c.lastClaims = &t.registeredClaims
 	}
-	if s := p.allows(c, f, c.about, wanted); s != valid {
+	if s := p.validateClaims(c, f, c.lastClaims, wanted); s != statusValid {
 		return nil, s
 	}
-	set, s := p.keys(c)
-	if s != valid {
+	set, s := p.currentKeys(c)
+	if s != statusValid {
 		return nil, s
 	}
-	if a != nil && a.set == set {
-		return a, valid
+	if a != nil && a.verifiedBy == set {
+		return a, statusValid
 	}
 	if t == nil { // the keys have changed
-		if t, s = parse(a.text); s != valid {
+		if t, s = parseToken(a.raw); s != statusValid {
 			return nil, s
 		}
 	}
-	if s = set.verify(t); s == unknownKey && p.remote != nil {
-		if set, s = p.newerKeys(c, set); s == valid {
+	if s = set.verify(t); s == statusUnknownKey && p.fetcher != nil {
+		if set, s = p.newerKeys(c, set); s == statusValid {
 			s = set.verify(t)
 		}
 	}
-	if s != valid {
+	if s != statusValid {
 		if set != nil {
-			c.unfetched = cmp.Or(set.unfetched(), c.unfetched)
+			c.jwksFailure = cmp.Or(set.placeholderReason(), c.jwksFailure)
 		}
 		return nil, s
 	}
-	a = p.accept(t, set)
-	c.f.memory.tokens.put(p.number, a)
-	return a, valid
+	a = p.newVerifiedToken(t, set)
+	c.filter.shared.tokenCache.put(p.id, a)
+	return a, statusValid
 }
 
 // allows checks what a token says of itself, at each use.
-func (p *provider) allows(c *check, f *found, t *facts, wanted audiences) status {
-	if !f.allows(t.issuer) {
-		return unknownIssuer
+func (p *provider) validateClaims(c *requestCheck, f *extractedToken, t *registeredClaims, wanted audienceList) verifyStatus {
+	if !f.allowsIssuer(t.issuer) {
+		return statusUnknownIssuer
 	}
 	now := uint64(max(c.now.Unix(), 0))
-	if s := t.current(now, p.skew); s != valid {
+	if s := t.checkTimes(now, p.clockSkewSeconds); s != statusValid {
 		return s
 	}
 	if wanted == nil {
 		wanted = p.audiences
 	}
 	switch {
-	case !wanted.allow(t.audiences):
-		return wrongAudience
+	case !wanted.allowsAny(t.audiences):
+		return statusWrongAudience
 	case p.subjects != nil && !p.subjects.Match(t.subject):
-		return notVerified
-	case p.expires && !t.hasExpiry:
-		return notVerified
-	case p.lifetime > 0 && t.expires > now && t.expires-now >= uint64(p.lifetime/time.Second):
-		return notVerified
-	case f.more && p.forward:
-		return multipleTokens
+		return statusVerificationFailed
+	case p.requireExpiration && !t.hasExpiry:
+		return statusVerificationFailed
+	case p.maxLifetime > 0 && t.expiresAt > now && t.expiresAt-now >= uint64(p.maxLifetime/time.Second):
+		return statusVerificationFailed
+	case f.hasDuplicate && p.forwardToken:
+		return statusMultipleTokens
 	}
-	return valid
+	return statusValid
 }
 
-func (p *provider) keys(c *check) (*keySet, status) {
-	if p.remote == nil {
-		if p.local == nil {
-			return nil, noValidKeys
+func (p *provider) currentKeys(c *requestCheck) (*keySet, verifyStatus) {
+	if p.fetcher == nil {
+		if p.localKeys == nil {
+			return nil, statusNoValidKeys
 		}
-		return p.local, valid
+		return p.localKeys, statusValid
 	}
-	set, err := p.remote.keys(c.x, c.now, c.f.counts)
+	set, err := p.fetcher.currentKeys(c.exchange, c.now, c.filter.counters)
 	if err != nil {
-		c.unfetched = "the waypoint could not fetch the JWKS from " + p.remote.scheme + "://" + p.remote.authority + p.remote.path
+		c.jwksFailure = "the waypoint could not fetch the JWKS from " + p.fetcher.scheme + "://" + p.fetcher.authority + p.fetcher.path
 	}
-	return set, c.fetchStatus(err)
+	return set, c.recordFetchResult(err)
 }
 
 // newerKeys asks for keys that came after set; without any, the token's key stays unknown.
-func (p *provider) newerKeys(c *check, set *keySet) (*keySet, status) {
-	newer, err := p.remote.newer(c.x, set, c.now, c.f.counts)
+func (p *provider) newerKeys(c *requestCheck, set *keySet) (*keySet, verifyStatus) {
+	newer, err := p.fetcher.newerKeys(c.exchange, set, c.now, c.filter.counters)
 	if err == nil && newer == nil {
-		return nil, unknownKey
+		return nil, statusUnknownKey
 	}
-	return newer, c.fetchStatus(err)
+	return newer, c.recordFetchResult(err)
 }
 
 // fetchStatus notes that the client has gone while keys were fetched.
-func (c *check) fetchStatus(err error) status {
+func (c *requestCheck) recordFetchResult(err error) verifyStatus {
 	if err == nil {
-		return valid
+		return statusValid
 	}
-	c.gone = c.gone || errors.Is(err, callout.ErrGone)
-	return fetchFailed
+	c.clientAborted = c.clientAborted || errors.Is(err, callout.ErrAborted)
+	return statusFetchFailed
 }
 
 // accept works out what requests take from a token.
-func (p *provider) accept(t *token, set *keySet) *accepted {
-	a := &accepted{facts: t.facts, text: t.text, set: set}
-	a.headers, a.invalid = p.output.headers(t)
-	a.size = accountedToken + len(t.text)
+func (p *provider) newVerifiedToken(t *parsedToken, set *keySet) *verifiedToken {
+	a := &verifiedToken{registeredClaims: t.registeredClaims, raw: t.raw, verifiedBy: set}
+	a.headers, a.invalidHeader = p.output.buildHeaders(t)
+	a.size = tokenOverheadBytes + len(t.raw)
 	for _, h := range a.headers {
 		a.size += len(h)
 	}
-	if p.payloadKey != "" {
-		a.payload = structpb.NewStructValue(p.output.normalised(t.claims))
-		a.size += sizeOf(a.payload)
+	if p.payloadMetadataKey != "" {
+		a.payloadMetadata = structpb.NewStructValue(p.output.normalizeClaims(t.claims))
+		a.size += estimateValueSize(a.payloadMetadata)
 	}
-	if p.headerKey != "" {
-		a.header = structpb.NewStructValue(t.header)
-		a.size += sizeOf(a.header)
+	if p.headerMetadataKey != "" {
+		a.headerMetadata = structpb.NewStructValue(t.header)
+		a.size += estimateValueSize(a.headerMetadata)
 	}
 	return a
 }
 
 // apply gives a request what the token has for it.
-func (p *provider) apply(c *check, f *found, a *accepted) {
-	h := c.x.Request
-	c.invalid = cmp.Or(c.invalid, a.invalid)
+func (p *provider) applyToRequest(c *requestCheck, f *extractedToken, a *verifiedToken) {
+	h := c.exchange.Request
+	c.invalidHeader = cmp.Or(c.invalidHeader, a.invalidHeader)
 	for i := 0; i < len(a.headers); i += 2 {
 		h.Fields.Append(a.headers[i], a.headers[i+1])
 	}
-	if !p.forward {
-		f.remove(h)
+	if !p.forwardToken {
+		f.removeToken(h)
 	}
-	if a.header != nil {
-		c.x.Metadata.Set(namespace, p.headerKey, a.header)
+	if a.headerMetadata != nil {
+		c.exchange.Metadata.Set(metadataNamespace, p.headerMetadataKey, a.headerMetadata)
 	}
-	if a.payload != nil {
-		c.x.Metadata.Set(namespace, p.payloadKey, a.payload)
+	if a.payloadMetadata != nil {
+		c.exchange.Metadata.Set(metadataNamespace, p.payloadMetadataKey, a.payloadMetadata)
 	}
-	if p.clearRoute && (a.payload != nil || len(a.headers) > 0) {
-		c.x.ClearRoute()
+	if p.clearRoute && (a.payloadMetadata != nil || len(a.headers) > 0) {
+		c.exchange.ClearRoute()
 	}
 }
 
 // removeOutputs removes what only a token may say.
-func (p *provider) removeOutputs(h *message.Head) {
-	for _, name := range p.output.names {
+func (p *provider) removeOutputHeaders(h *message.Head) {
+	for _, name := range p.output.headerNames {
 		h.Fields.DelName(name)
 	}
 }

@@ -20,23 +20,23 @@ import (
 )
 
 // keyServer answers with the same body until a test has another one.
-type keyServer struct {
+type jwksServer struct {
 	*httptest.Server
-	body  atomic.Pointer[string] // "": 503
-	asked atomic.Int32
-	held  atomic.Pointer[chan struct{}] // answers wait for its end, if there is one
+	body         atomic.Pointer[string] // "": 503
+	requestCount atomic.Int32
+	gate         atomic.Pointer[chan struct{}] // answers wait for its end, if there is one
 }
 
-func (s *keyServer) says(body string) { s.body.Store(&body) }
+func (s *jwksServer) setBody(body string) { s.body.Store(&body) }
 
-func (s *keyServer) hold() {
+func (s *jwksServer) blockResponses() {
 	c := make(chan struct{})
-	s.held.Store(&c)
+	s.gate.Store(&c)
 }
 
-func (s *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	s.asked.Add(1)
-	if held := s.held.Load(); held != nil {
+func (s *jwksServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.requestCount.Add(1)
+	if held := s.gate.Load(); held != nil {
 		select {
 		case <-*held:
 		case <-r.Context().Done():
@@ -55,128 +55,128 @@ func (s *keyServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // newKeyServer returns a server, and clusters of which "keys" leads to it.
-func newKeyServer(t *testing.T, body string) (*keyServer, *cluster.Manager) {
-	s := &keyServer{}
-	s.says(body)
+func newJWKSServer(t *testing.T, body string) (*jwksServer, *cluster.Manager) {
+	s := &jwksServer{}
+	s.setBody(body)
 	s.Server = httptest.NewServer(s)
 	t.Cleanup(s.Close)
 	m := cluster.NewManager(cluster.Options{})
 	t.Cleanup(m.Close)
 	at := s.Listener.Addr().String()
 	const many = 1 << 30
-	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"keys": {
-		Name: "keys", Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*compiled.Endpoint{{Key: at, Display: at, Address: netip.MustParseAddrPort(at), Weight: 1, Hops: []compiled.Hop{{Dial: at}}}},
+	m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"keys": {
+		Name: "keys", CircuitBreakers: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		Endpoints: []*compiled.Endpoint{{Key: at, DisplayName: at, Address: netip.MustParseAddrPort(at), Weight: 1, Hops: []compiled.Hop{{Dial: at}}}},
 	}}})
 	return s, m
 }
 
-func fromServer(fields string) string {
+func remoteProviderJSON(fields string) string {
 	return `{"issuer":"me","remote_jwks":{"http_uri":{"uri":"http://keys.example/keys?a=1","cluster":"keys","timeout":"5s"}` + fields + `}}`
 }
 
 // remoteOf is the source of the filter's only provider.
-func remoteOf(f filter.HTTP) *remote { return f.(*httpFilter).single.remote }
+func soleFetcher(f filter.HTTP) *jwksFetcher { return f.(*httpFilter).soleProvider.fetcher }
 
 // Many requests wait for one fetch, and a push does not make another one necessary.
-func TestOneFetchForAll(t *testing.T) {
-	s, clusters := newKeyServer(t, newIssuer().keys(t, "RS256"))
-	s.hold()
-	w := newWorld(clusters)
-	f := w.filter(t, fromServer(""), "")
-	token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
+func TestConcurrentRequestsShareFetch(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	s.blockResponses()
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 	var wg sync.WaitGroup
 	for range 50 {
 		wg.Go(func() {
-			if got := outcome(f, New("GET", "/", token)); got != "" {
+			if got := runFilter(f, New("GET", "/", token)); got != "" {
 				t.Error(got)
 			}
 		})
 	}
-	for s.asked.Load() == 0 {
+	for s.requestCount.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	close(*s.held.Load())
+	close(*s.gate.Load())
 	wg.Wait()
-	pushed := w.filter(t, fromServer(""), `,"strip_failure_response":true`)
-	if got := outcome(pushed, New("GET", "/", token)); got != "" || s.asked.Load() != 1 {
-		t.Errorf("%q after %d fetches", got, s.asked.Load())
+	pushed := w.buildFilter(t, remoteProviderJSON(""), `,"strip_failure_response":true`)
+	if got := runFilter(pushed, New("GET", "/", token)); got != "" || s.requestCount.Load() != 1 {
+		t.Errorf("%q after %d fetches", got, s.requestCount.Load())
 	}
 }
 
 // A token of an unknown key has the keys fetched once, if they are not new.
-func TestUnknownKey(t *testing.T) {
-	s, clusters := newKeyServer(t, newIssuer().keys(t, "RS256"))
-	w := newWorld(clusters)
-	f := w.filter(t, fromServer(""), "")
-	rotated := bearer(w.sign(t, "ES256", `{"iss":"me"}`))
+func TestUnknownKeyTriggersRefetch(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	rotated := bearerHeader(w.sign(t, "ES256", `{"iss":"me"}`))
 	for range 3 {
-		if got := outcome(f, New("GET", "/", rotated)); got != "401 "+unknownKey.String() || s.asked.Load() != 1 {
-			t.Fatalf("%q after %d fetches", got, s.asked.Load())
+		if got := runFilter(f, New("GET", "/", rotated)); got != "401 "+statusUnknownKey.String() || s.requestCount.Load() != 1 {
+			t.Fatalf("%q after %d fetches", got, s.requestCount.Load())
 		}
 	}
-	s.says(w.keys(t, "RS256", "ES256"))
-	remoteOf(f).latest.Load().at = time.Now().Add(-unknownKeyPause)
-	if got := outcome(f, New("GET", "/", rotated)); got != "" || s.asked.Load() != 2 {
-		t.Errorf("after the rotation: %q after %d fetches", got, s.asked.Load())
+	s.setBody(w.jwksJSON(t, "RS256", "ES256"))
+	soleFetcher(f).latest.Load().fetchedAt = time.Now().Add(-unknownKeyRefetchAge)
+	if got := runFilter(f, New("GET", "/", rotated)); got != "" || s.requestCount.Load() != 2 {
+		t.Errorf("after the rotation: %q after %d fetches", got, s.requestCount.Load())
 	}
 }
 
 // A key that is withdrawn is good for no token that it has signed, though that was seen before.
-func TestWithdrawnKey(t *testing.T) {
-	s, clusters := newKeyServer(t, newIssuer().keys(t, "RS256", "ES256"))
-	w := newWorld(clusters)
-	f := w.filter(t, fromServer(""), "")
-	token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
-	if got := outcome(f, New("GET", "/", token)); got != "" {
+func TestRemovedKeyInvalidatesCachedToken(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256", "ES256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	if got := runFilter(f, New("GET", "/", token)); got != "" {
 		t.Fatal(got)
 	}
-	s.says(w.keys(t, "ES256"))
-	remoteOf(f).latest.Load().expires = time.Now()
-	if got := outcome(f, New("GET", "/", token)); got != "401 "+unknownKey.String() {
+	s.setBody(w.jwksJSON(t, "ES256"))
+	soleFetcher(f).latest.Load().expiresAt = time.Now()
+	if got := runFilter(f, New("GET", "/", token)); got != "401 "+statusUnknownKey.String() {
 		t.Errorf("%q", got)
 	}
 }
 
 // Without keys that are good now, all tokens are refused; requests that need none go on.
-func TestNoKeys(t *testing.T) {
-	w0 := newIssuer()
+func TestTokensAreRejectedWithoutKeys(t *testing.T) {
+	w0 := sharedTestIssuer()
 	for _, body := range []string{"", "{", `{"keys":[]}`, "<html>", strings.Repeat("[", 10_000)} {
-		s, clusters := newKeyServer(t, body)
-		w := newWorld(clusters)
-		f := w.filter(t, fromServer(""), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
-		remoteOf(f).pause = time.Hour // until the test ends it
-		token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
+		s, clusters := newJWKSServer(t, body)
+		w := newTestEnv(clusters)
+		f := w.buildFilter(t, remoteProviderJSON(""), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+		soleFetcher(f).refetchDelay = time.Hour // until the test ends it
+		token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
-			if got := outcome(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
+			if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
 				t.Errorf("%.10q: %q", body, got)
 			}
 		}
-		if got := outcome(f, New("GET", "/")); got != "" || s.asked.Load() != 1 {
-			t.Errorf("%.10q: %q after %d fetches", body, got, s.asked.Load())
+		if got := runFilter(f, New("GET", "/")); got != "" || s.requestCount.Load() != 1 {
+			t.Errorf("%.10q: %q after %d fetches", body, got, s.requestCount.Load())
 		}
-		s.says(w0.keys(t, "RS256"))
-		remoteOf(f).again = time.Now()
-		if got := outcome(f, New("GET", "/", token)); got != "" {
+		s.setBody(w0.jwksJSON(t, "RS256"))
+		soleFetcher(f).nextFetchAllowed = time.Now()
+		if got := runFilter(f, New("GET", "/", token)); got != "" {
 			t.Errorf("%.10q: afterwards %q", body, got)
 		}
 	}
 }
 
 // Keys that are about to expire are renewed while requests go on with them, and are no longer good when that fails for too long.
-func TestRenewal(t *testing.T) {
-	s, clusters := newKeyServer(t, newIssuer().keys(t, "RS256"))
-	w := newWorld(clusters)
-	f := w.filter(t, fromServer(""), "")
-	token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
-	ask := func() string { return outcome(f, New("GET", "/", token)) }
-	if got := ask(); got != "" {
+func TestKeyRenewalAndExpiry(t *testing.T) {
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(""), "")
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	send := func() string { return runFilter(f, New("GET", "/", token)) }
+	if got := send(); got != "" {
 		t.Fatal(got)
 	}
-	r := remoteOf(f)
-	r.latest.Load().renew = time.Now()
+	r := soleFetcher(f)
+	r.latest.Load().renewAt = time.Now()
 	old := r.latest.Load()
-	if got := ask(); got != "" {
+	if got := send(); got != "" {
 		t.Errorf("while keys are renewed: %q", got)
 	}
 	for r.latest.Load() == old {
@@ -185,31 +185,31 @@ func TestRenewal(t *testing.T) {
 	if r.latest.Load().set != old.set {
 		t.Error("the same keys are other ones")
 	}
-	s.says("")
-	r.latest.Load().expires = time.Now()
-	if got := ask(); got != "401 Jwks remote fetch is failed" {
+	s.setBody("")
+	r.latest.Load().expiresAt = time.Now()
+	if got := send(); got != "401 Jwks remote fetch is failed" {
 		t.Errorf("with expired keys: %q", got)
 	}
 }
 
 // A fetch takes no longer than it may, is tried again as often as the configuration says, and a client that leaves waits for nothing.
-func TestSlowKeys(t *testing.T) {
-	s, clusters := newKeyServer(t, "")
-	w := newWorld(clusters)
-	token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
-	f := w.filter(t, fromServer(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
-	if outcome(f, New("GET", "/", token)); s.asked.Load() != 4 {
-		t.Errorf("%d attempts", s.asked.Load())
+func TestSlowJWKSEndpoint(t *testing.T) {
+	s, clusters := newJWKSServer(t, "")
+	w := newTestEnv(clusters)
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`))
+	f := w.buildFilter(t, remoteProviderJSON(`,"retry_policy":{"num_retries":3,"retry_back_off":{"base_interval":"0.001s"}}`), "")
+	if runFilter(f, New("GET", "/", token)); s.requestCount.Load() != 4 {
+		t.Errorf("%d attempts", s.requestCount.Load())
 	}
-	s.hold()
-	f = w.filter(t, strings.Replace(fromServer(""), `"5s"`, `"0.05s"`, 1), "")
-	if got := outcome(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
+	s.blockResponses()
+	f = w.buildFilter(t, strings.Replace(remoteProviderJSON(""), `"5s"`, `"0.05s"`, 1), "")
+	if got := runFilter(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
 		t.Errorf("%q", got)
 	}
-	f = w.filter(t, fromServer(`,"cache_duration":"60s"`), "")
+	f = w.buildFilter(t, remoteProviderJSON(`,"cache_duration":"60s"`), "")
 	x := New("GET", "/", token)
-	LifeOf(x).Leaves = make(chan struct{})
-	close(LifeOf(x).Leaves)
+	CallbacksOf(x).Abort = make(chan struct{})
+	close(CallbacksOf(x).Abort)
 	if a := f.Request(x); a != filter.Abandon {
 		t.Errorf("a client that left: %v", a)
 	}
@@ -217,30 +217,30 @@ func TestSlowKeys(t *testing.T) {
 
 // With async_fetch the keys are there before anybody asks.
 func TestBackgroundFetch(t *testing.T) {
-	s, clusters := newKeyServer(t, newIssuer().keys(t, "RS256"))
-	w := newWorld(clusters)
-	f := w.filter(t, fromServer(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
+	s, clusters := newJWKSServer(t, sharedTestIssuer().jwksJSON(t, "RS256"))
+	w := newTestEnv(clusters)
+	f := w.buildFilter(t, remoteProviderJSON(`,"async_fetch":{"failed_refetch_duration":"0.001s"},"cache_duration":"0.01s"`), "")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	for s.asked.Load() < 3 && ctx.Err() == nil {
+	for s.requestCount.Load() < 3 && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
-	if remoteOf(f).latest.Load() == nil {
+	if soleFetcher(f).latest.Load() == nil {
 		t.Error("no keys")
 	}
 }
 
 // Verified tokens take no more memory than is stated.
-func TestTokensAreBounded(t *testing.T) {
-	var c tokens
+func TestTokenCacheSizeLimit(t *testing.T) {
+	var c tokenCache
 	const size = 10_000
-	for i := range 5 * mostTokens / size {
-		c.put(1, &accepted{text: fmt.Sprint(i), size: size})
+	for i := range 5 * maxTokenCacheBytes / size {
+		c.put(1, &verifiedToken{raw: fmt.Sprint(i), size: size})
 		if c.get(1, "0") == nil {
 			t.Fatalf("a token that is in use is forgotten after %d others", i)
 		}
 	}
-	if n := (len(c.young) + len(c.old)) * size; n > mostTokens {
+	if n := (len(c.current) + len(c.previous)) * size; n > maxTokenCacheBytes {
 		t.Errorf("%d bytes", n)
 	}
 	if c.get(1, "1") != nil {
@@ -248,16 +248,16 @@ func TestTokensAreBounded(t *testing.T) {
 	}
 }
 
-func TestKeysThatAreNotUnderstood(t *testing.T) {
+func TestUnsupportedKeysAreSkipped(t *testing.T) {
 	var set struct{ Keys []map[string]any }
-	if err := json.Unmarshal([]byte(newIssuer().keys(t, "RS256", "ES256")), &set); err != nil {
+	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, "RS256", "ES256")), &set); err != nil {
 		t.Fatal(err)
 	}
 	set.Keys = append(set.Keys, map[string]any{"kty": "AKP"}, map[string]any{"kty": "EC", "crv": "P-256", "x": "AA", "y": "AA"}, map[string]any{"kty": "RSA", "alg": "ES256", "n": "AQAB", "e": "AQAB"})
 	set.Keys[0]["x5c"] = []string{"a certificate that is out of date"}
 	delete(set.Keys[1], "crv")
 	text, _ := json.Marshal(map[string]any{"keys": set.Keys})
-	if k, err := parseKeys(text); err != nil || len(k.keys) != 2 {
+	if k, err := parseJWKS(text); err != nil || len(k.keys) != 2 {
 		t.Errorf("%v, %v", k, err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // counted compares the counters that are not 0.
-func counted(t *testing.T, stats *metrics.Stats, want string) {
+func wantCounters(t *testing.T, stats *metrics.Stats, want string) {
 	t.Helper()
 	var all []string
 	for _, name := range []string{"allowed", "denied", "cors_preflight_bypassed", "jwks_fetch_success", "jwks_fetch_failed", "jwt_cache_hit", "jwt_cache_miss"} {
@@ -30,15 +30,15 @@ func counted(t *testing.T, stats *metrics.Stats, want string) {
 }
 
 // withSecret is a provider with these fields, for the keys HS256 of an issuer.
-func (w *world) withSecret(t *testing.T, issuer, fields string) string {
+func (w *testEnv) hmacProviderJSON(t *testing.T, issuer, fields string) string {
 	t.Helper()
-	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.keys(t, "HS256")) + `}` + fields + `}`
+	return `{"issuer":"` + issuer + `","local_jwks":{"inline_string":` + strconv.Quote(w.jwksJSON(t, "HS256")) + `}` + fields + `}`
 }
 
 // requiring is a filter with these providers, and one requirement for all requests.
-func (w *world) requiring(t *testing.T, providers, requires string) filter.HTTP {
+func (w *testEnv) filterRequiring(t *testing.T, providers, requires string) filter.HTTP {
 	t.Helper()
-	return Build(t, w.Compiler, "jwt", Parse(t, &jwtv3.JwtAuthentication{}, `{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
+	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{`+providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+requires+`}]}`))
 }
 
 // Each request is counted once. A preflight is an OPTIONS with both of its headers: anything else needs its token.
@@ -50,7 +50,7 @@ func TestCounters(t *testing.T) {
 		want          string
 	}{
 		{"GET", "", nil, "denied 1"},
-		{"GET", "", []string{bearer("x")}, "denied 1, jwt_cache_miss 1"},
+		{"GET", "", []string{bearerHeader("x")}, "denied 1, jwt_cache_miss 1"},
 		{"GET", `{"disabled":true}`, nil, "allowed 1"},
 		{"GET", `{"requirement_name":"none"}`, nil, "denied 1"},
 		{"OPTIONS", "", []string{origin, method}, "allowed 1, cors_preflight_bypassed 1"},
@@ -58,112 +58,112 @@ func TestCounters(t *testing.T) {
 		{"OPTIONS", "", []string{method}, "denied 1"},
 		{"GET", "", []string{origin, method}, "denied 1"},
 	} {
-		w, x := newWorld(nil), New(c.method, "/", c.headers...)
+		w, x := newTestEnv(nil), New(c.method, "/", c.headers...)
 		if c.route != "" {
-			route, err := w.NewRoute(Parse(t, &jwtv3.PerRouteConfig{}, c.route))
+			route, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
-			Route(x, route)
+			SetPerRoute(x, route)
 		}
-		if got := outcome(w.filter(t, w.withSecret(t, "me", ""), `,"bypass_cors_preflight":true`), x); (got == "") != strings.HasPrefix(c.want, "allowed") {
+		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", ""), `,"bypass_cors_preflight":true`), x); (got == "") != strings.HasPrefix(c.want, "allowed") {
 			t.Errorf("%+v: %q", c, got)
 		}
-		counted(t, w.stats, c.want)
+		wantCounters(t, w.stats, c.want)
 	}
 }
 
 // A client cannot set the headers that tokens fill, even where no token is needed. The route is chosen anew without them.
-func TestForgedHeadersWhereNoTokenIsNeeded(t *testing.T) {
-	w := newWorld(nil)
-	f := w.requiring(t, `"p":`+w.withSecret(t, "me", `,"forward_payload_header":"x-all"`)+
-		`,"q":`+w.withSecret(t, "you", `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `{}`)
+func TestForgedClaimHeadersAreRemoved(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.filterRequiring(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all"`)+
+		`,"q":`+w.hmacProviderJSON(t, "you", `,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`), `{}`)
 	for name, forged := range map[string]bool{"x-all": true, "x-sub": true, "x-other": false} {
 		x := New("GET", "/", name+": 1")
-		got := outcome(f, x)
-		if _, there := x.Request.Get(name); got != "" || there == forged || (LifeOf(x).Cleared == 1) != forged {
-			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, LifeOf(x).Cleared)
+		got := runFilter(f, x)
+		if _, there := x.Request.Get(name); got != "" || there == forged || (CallbacksOf(x).ClearRouteCalls == 1) != forged {
+			t.Errorf("%s: %q, there %t, route chosen anew %d times", name, got, there, CallbacksOf(x).ClearRouteCalls)
 		}
 	}
 }
 
 // A provider that is asked twice about a token fills its headers once.
-func TestHeadersAreFilledOnce(t *testing.T) {
-	w := newWorld(nil)
-	f := w.requiring(t, `"p":`+w.withSecret(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
+func TestClaimHeadersAreSetOnce(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.filterRequiring(t, `"p":`+w.hmacProviderJSON(t, "me", `,"forward":true,"claim_to_headers":[{"header_name":"x-sub","claim_name":"sub"}]`),
 		`{"requires_all":{"requirements":[{"provider_name":"p"},{"provider_name":"p"}]}}`)
-	x := New("GET", "/", bearer(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
-	got := outcome(f, x)
+	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","sub":"joe"}`)))
+	got := runFilter(f, x)
 	if sub, _ := x.Request.Joined("x-sub"); got != "" || sub != "joe" {
 		t.Errorf("%q, x-sub %q", got, sub)
 	}
 }
 
 // A token's times hold to the second. Clocks may be a minute apart, or as far as the provider says.
-func TestTimesOfAToken(t *testing.T) {
-	w := newWorld(nil)
+func TestTokenTimeClaims(t *testing.T) {
+	w := newTestEnv(nil)
 	for _, c := range []struct {
 		fields, claims string
 		now            int64
-		want           status
+		want           verifyStatus
 	}{
-		{``, `"exp":1000`, 1060, valid},
-		{``, `"exp":1000`, 1061, expired},
-		{``, `"nbf":1000`, 940, valid},
-		{``, `"nbf":1000`, 939, notYetValid},
-		{`,"clock_skew_seconds":5`, `"exp":1000`, 1006, expired},
-		{``, `"exp":0`, 0, valid},
-		{``, `"nbf":61`, -1, notYetValid}, // a clock before 1970 counts as 0
-		{``, `"sub":"joe"`, 1000, valid},
-		{``, `"exp":18446744073709551616`, 1000, expRange},
-		{`,"require_expiration":true`, `"sub":"joe"`, 1000, notVerified},
-		{`,"require_expiration":true`, `"exp":9000`, 1000, valid},
-		{`,"max_lifetime":"100s"`, `"exp":1099`, 1000, valid},
-		{`,"max_lifetime":"100s"`, `"exp":1100`, 1000, notVerified},
-		{`,"max_lifetime":"100s"`, `"exp":999`, 1000, valid},
+		{``, `"exp":1000`, 1060, statusValid},
+		{``, `"exp":1000`, 1061, statusExpired},
+		{``, `"nbf":1000`, 940, statusValid},
+		{``, `"nbf":1000`, 939, statusNotYetValid},
+		{`,"clock_skew_seconds":5`, `"exp":1000`, 1006, statusExpired},
+		{``, `"exp":0`, 0, statusValid},
+		{``, `"nbf":61`, -1, statusNotYetValid}, // a clock before 1970 counts as 0
+		{``, `"sub":"joe"`, 1000, statusValid},
+		{``, `"exp":18446744073709551616`, 1000, statusExpOutOfRange},
+		{`,"require_expiration":true`, `"sub":"joe"`, 1000, statusVerificationFailed},
+		{`,"require_expiration":true`, `"exp":9000`, 1000, statusValid},
+		{`,"max_lifetime":"100s"`, `"exp":1099`, 1000, statusValid},
+		{`,"max_lifetime":"100s"`, `"exp":1100`, 1000, statusVerificationFailed},
+		{`,"max_lifetime":"100s"`, `"exp":999`, 1000, statusValid},
 	} {
-		x := New("GET", "/", bearer(w.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
+		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me",`+c.claims+`}`)))
 		x.Record.Start = time.Unix(c.now, 0)
-		if got := outcome(w.filter(t, w.withSecret(t, "me", c.fields), ""), x); got != refused(c.want) {
+		if got := runFilter(w.buildFilter(t, w.hmacProviderJSON(t, "me", c.fields), ""), x); got != outcomeForStatus(c.want) {
 			t.Errorf("%s%s at %d: %q, want %v", c.claims, c.fields, c.now, got, c.want)
 		}
 	}
 }
 
 // refused is the outcome of a status.
-func refused(s status) string {
-	if s == valid {
+func outcomeForStatus(s verifyStatus) string {
+	if s == statusValid {
 		return ""
 	}
 	return "401 " + s.String()
 }
 
 // Of several providers that refuse, the client hears what is wrong with a token rather than that it is another issuer's, and that rather than that there is none.
-func TestWhichRefusalIsTold(t *testing.T) {
-	w := newWorld(nil)
-	providers := `"p":` + w.withSecret(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` + w.withSecret(t, "me", `,"from_headers":[{"name":"x-q"}]`)
-	tokens := map[status]string{
-		expired: w.sign(t, "HS256", `{"iss":"me","exp":1}`), unknownIssuer: w.sign(t, "HS256", `{"iss":"you"}`), badFormat: "x", valid: w.sign(t, "HS256", `{"iss":"me"}`),
+func TestFailureStatusPrecedence(t *testing.T) {
+	w := newTestEnv(nil)
+	providers := `"p":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-p"}]`) + `,"q":` + w.hmacProviderJSON(t, "me", `,"from_headers":[{"name":"x-q"}]`)
+	tokens := map[verifyStatus]string{
+		statusExpired: w.sign(t, "HS256", `{"iss":"me","exp":1}`), statusUnknownIssuer: w.sign(t, "HS256", `{"iss":"you"}`), statusBadFormat: "x", statusValid: w.sign(t, "HS256", `{"iss":"me"}`),
 	}
 	const either, whatever = `{"requires_any":{"requirements":[{"provider_name":"p"},{"provider_name":"q"}]}}`, `{"allow_missing":{}}`
 	for _, c := range []struct {
 		requires   string
-		p, q, want status
+		p, q, want verifyStatus
 	}{
-		{either, expired, unknownIssuer, expired}, {either, unknownIssuer, expired, expired},
-		{either, expired, missing, expired}, {either, missing, expired, expired},
-		{either, unknownIssuer, missing, unknownIssuer}, {either, missing, unknownIssuer, unknownIssuer},
-		{either, expired, badFormat, badFormat}, {either, valid, expired, valid},
+		{either, statusExpired, statusUnknownIssuer, statusExpired}, {either, statusUnknownIssuer, statusExpired, statusExpired},
+		{either, statusExpired, statusMissing, statusExpired}, {either, statusMissing, statusExpired, statusExpired},
+		{either, statusUnknownIssuer, statusMissing, statusUnknownIssuer}, {either, statusMissing, statusUnknownIssuer, statusUnknownIssuer},
+		{either, statusExpired, statusBadFormat, statusBadFormat}, {either, statusValid, statusExpired, statusValid},
 		// The last token is looked at first, and its fault is told.
-		{whatever, expired, badFormat, badFormat}, {whatever, badFormat, expired, expired}, {whatever, expired, valid, expired},
+		{whatever, statusExpired, statusBadFormat, statusBadFormat}, {whatever, statusBadFormat, statusExpired, statusExpired}, {whatever, statusExpired, statusValid, statusExpired},
 	} {
 		x := New("GET", "/")
-		for name, s := range map[string]status{"x-p": c.p, "x-q": c.q} {
-			if s != missing {
+		for name, s := range map[string]verifyStatus{"x-p": c.p, "x-q": c.q} {
+			if s != statusMissing {
 				x.Request.Fields.Append(name, tokens[s])
 			}
 		}
-		if got := outcome(w.requiring(t, providers, c.requires), x); got != refused(c.want) {
+		if got := runFilter(w.filterRequiring(t, providers, c.requires), x); got != outcomeForStatus(c.want) {
 			t.Errorf("%s: %v and %v: %q, want %v", c.requires, c.p, c.q, got, c.want)
 		}
 	}
@@ -171,9 +171,9 @@ func TestWhichRefusalIsTold(t *testing.T) {
 
 // failed_status_in_metadata has Envoy's number and text. What concerns no provider in particular is noted only if there is just one.
 func TestFailedStatusInMetadata(t *testing.T) {
-	w := newWorld(nil)
-	one := `"p":` + w.withSecret(t, "me", `,"failed_status_in_metadata":"failed"`)
-	two := one + `,"q":` + w.withSecret(t, "other", `,"failed_status_in_metadata":"failed"`)
+	w := newTestEnv(nil)
+	one := `"p":` + w.hmacProviderJSON(t, "me", `,"failed_status_in_metadata":"failed"`)
+	two := one + `,"q":` + w.hmacProviderJSON(t, "other", `,"failed_status_in_metadata":"failed"`)
 	old, others := w.sign(t, "HS256", `{"iss":"me","exp":1}`), w.sign(t, "HS256", `{"iss":"you"}`)
 	const required, tried = `{"provider_name":"p"}`, `{"allow_missing_or_failed":{}}`
 	for _, c := range []struct{ providers, requires, token, want string }{
@@ -188,16 +188,16 @@ func TestFailedStatusInMetadata(t *testing.T) {
 		{one, tried, w.sign(t, "HS256", `{"iss":"me"}`), ""},
 		{one, tried, "", ""},
 		{`"p":{"local_jwks":{"inline_string":"{}"},"failed_status_in_metadata":"failed"}`, required, others, "31 Jwks doesn't have any valid public key"},
-		{`"p":` + w.withSecret(t, "me", ""), required, old, ""},
+		{`"p":` + w.hmacProviderJSON(t, "me", ""), required, old, ""},
 	} {
 		x := New("GET", "/")
 		if c.token != "" {
-			x = New("GET", "/", bearer(c.token))
+			x = New("GET", "/", bearerHeader(c.token))
 		}
-		w.requiring(t, c.providers, c.requires).Request(x)
+		w.filterRequiring(t, c.providers, c.requires).Request(x)
 		got := ""
-		if x.Metadata.Struct(namespace) != nil {
-			got = fmt.Sprint(x.Metadata.Get(namespace, "failed", "code").GetNumberValue(), " ", x.Metadata.Get(namespace, "failed", "message").GetStringValue())
+		if x.Metadata.Struct(metadataNamespace) != nil {
+			got = fmt.Sprint(x.Metadata.Get(metadataNamespace, "failed", "code").GetNumberValue(), " ", x.Metadata.Get(metadataNamespace, "failed", "message").GetStringValue())
 		}
 		if got != c.want {
 			t.Errorf("%s, token %q: %q, want %q", c.requires, c.token, got, c.want)
@@ -206,7 +206,7 @@ func TestFailedStatusInMetadata(t *testing.T) {
 }
 
 // Places are in Envoy's order. Providers share one if its kind, name and prefix are the same, and it then takes the issuers of all of them.
-func TestPlacesOfSeveralProviders(t *testing.T) {
+func TestProvidersShareTokenLocations(t *testing.T) {
 	var providers []*jwtv3.JwtProvider
 	for _, config := range []string{
 		`{"issuer":"a","from_cookies":["t"],"from_params":["u","t"],"from_headers":[{"name":"t","value_prefix":"x"},{"name":"t"}]}`,
@@ -215,13 +215,13 @@ func TestPlacesOfSeveralProviders(t *testing.T) {
 		`{"issuer":"c","from_cookies":["t"]}`,
 		`{"issuer":"d","from_headers":[{"name":"S"}],"from_params":["t"]}`,
 	} {
-		providers = append(providers, Parse(t, &jwtv3.JwtProvider{}, config))
+		providers = append(providers, ParseJSON(t, &jwtv3.JwtProvider{}, config))
 	}
 	var got []string
-	for _, l := range locationsOf(providers...) {
-		place := []string{inHeader: "header", inQuery: "query", inCookie: "cookie"}[l.kind] + " " + l.name + l.prefix + ": "
+	for _, l := range newTokenLocations(providers...) {
+		place := []string{locationHeader: "header", locationQuery: "query", locationCookie: "cookie"}[l.kind] + " " + l.name + l.prefix + ": "
 		for _, issuer := range []string{"a", "b", "c", "d"} {
-			if l.allows(issuer) {
+			if l.allowsIssuer(issuer) {
 				place += issuer
 			}
 		}
@@ -233,13 +233,13 @@ func TestPlacesOfSeveralProviders(t *testing.T) {
 }
 
 // The payload's header has padding only if that is wanted.
-func TestPaddingOfThePayload(t *testing.T) {
-	w := newWorld(nil)
+func TestPayloadHeaderPadding(t *testing.T) {
+	w := newTestEnv(nil)
 	for padded, encoding := range map[bool]*base64.Encoding{true: base64.URLEncoding, false: base64.RawURLEncoding} {
-		f := w.filter(t, w.withSecret(t, "me", `,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
+		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"forward_payload_header":"x-all","pad_forward_payload_header":`+strconv.FormatBool(padded)), "")
 		for spaces := range 3 {
 			claims := `{"iss":"me"}` + strings.Repeat(" ", spaces)
-			x := New("GET", "/", bearer(w.sign(t, "HS256", claims)))
+			x := New("GET", "/", bearerHeader(w.sign(t, "HS256", claims)))
 			f.Request(x)
 			if got, _ := x.Request.Get("x-all"); got != encoding.EncodeToString([]byte(claims)) {
 				t.Errorf("padded %t: %q", padded, got)
@@ -249,16 +249,16 @@ func TestPaddingOfThePayload(t *testing.T) {
 }
 
 // A claim may have blanks and tabs in a header, but no other control character. One that is empty, or null, makes no header.
-func TestClaimsThatCanBeSent(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.withSecret(t, "me", `,"claim_to_headers":[{"header_name":"x-a","claim_path":[{"key":"a"}]},{"header_name":"x-b","claim_name":"a"}]`), "")
+func TestClaimHeaderValueValidation(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"x-a","claim_path":[{"key":"a"}]},{"header_name":"x-b","claim_name":"a"}]`), "")
 	const none, invalid = "none", "503 invalid header value for: x-a"
 	for claim, want := range map[string]string{
 		`"a b\tc~é"`: "a b\tc~é", `0`: "0", `1234`: "1234", `0.5`: "0.500000", `-1`: "-1.000000", `false`: "false",
 		`""`: none, `null`: none, `"a\u001f"`: invalid, `"a\u007f"`: invalid,
 	} {
-		x := New("GET", "/", bearer(w.sign(t, "HS256", `{"iss":"me","a":`+claim+`}`)))
-		got := outcome(f, x)
+		x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me","a":`+claim+`}`)))
+		got := runFilter(f, x)
 		if value, ok := x.Request.Get("x-a"); ok {
 			got += value
 		} else if got == "" {
@@ -271,23 +271,23 @@ func TestClaimsThatCanBeSent(t *testing.T) {
 }
 
 // A claim for a header that cannot be set goes nowhere.
-func TestClaimForAHeaderThatCannotBeSet(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.withSecret(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
-	x := New("GET", "/", bearer(w.sign(t, "HS256", `{"iss":"me"}`)))
-	if got := outcome(f, x); got != "" || x.Request.Fields.Len() != 0 {
+func TestClaimForReservedHeaderIsDropped(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.hmacProviderJSON(t, "me", `,"claim_to_headers":[{"header_name":"host","claim_name":"iss"}]`), "")
+	x := New("GET", "/", bearerHeader(w.sign(t, "HS256", `{"iss":"me"}`)))
+	if got := runFilter(f, x); got != "" || x.Request.Fields.Len() != 0 {
 		t.Errorf("%q, with %d headers", got, x.Request.Fields.Len())
 	}
 }
 
 // Claims that are lists in one text become lists for policies. All others stay, and so does the token, of which headers are made.
-func TestClaimsThatAreLists(t *testing.T) {
-	token, s := parse(newIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
-	if s != valid {
+func TestSpaceDelimitedClaims(t *testing.T) {
+	token, s := parseToken(sharedTestIssuer().sign(t, "HS256", `{"a":"x  y","b":"z","n":1,"other":"x y"}`))
+	if s != statusValid {
 		t.Fatal(s)
 	}
-	o := output{lists: []string{"none", "n", "a", "b"}}
-	if got := fmt.Sprint(o.normalised(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
+	o := claimOutput{spaceDelimitedClaims: []string{"none", "n", "a", "b"}}
+	if got := fmt.Sprint(o.normalizeClaims(token.claims).AsMap()); got != "map[a:[x y] b:[z] n:1 other:x y]" {
 		t.Errorf("policies see %s", got)
 	}
 	if got := fmt.Sprint(token.claims.AsMap()); got != "map[a:x  y b:z n:1 other:x y]" {

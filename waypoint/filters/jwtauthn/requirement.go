@@ -14,24 +14,24 @@ import (
 )
 
 // need is the kind of a requirement.
-type need uint8
+type requirementKind uint8
 
 const (
-	nothing need = iota
-	oneProvider
-	anyProvider // allow_missing or allow_missing_or_failed that stands alone: tokens of all providers are looked at
-	anyOf
-	allOf
+	requireNothing requirementKind = iota
+	requireOneProvider
+	requireIfPresent // allow_missing or allow_missing_or_failed that stands alone: tokens of all providers are looked at
+	requireAny
+	requireAll
 )
 
 // requirement is a compiled JwtRequirement.
 type requirement struct {
-	need      need
+	kind      requirementKind
 	provider  *provider
-	audiences audiences // in place of the provider's
-	parts     []requirement
+	audiences audienceList // in place of the provider's
+	children  []requirement
 	// orMissing belongs to anyOf, orFailed to anyProvider too, which never needs a token.
-	orMissing, orFailed bool
+	allowMissing, allowFailed bool
 }
 
 // compileRequirement finds the providers that a requirement names.
@@ -40,172 +40,172 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	case nil:
 		return requirement{}, nil
 	case *jwtv3.JwtRequirement_ProviderName:
-		return f.requireProvider(t.ProviderName, nil)
+		return f.compileProviderRequirement(t.ProviderName, nil)
 	case *jwtv3.JwtRequirement_ProviderAndAudiences:
-		return f.requireProvider(t.ProviderAndAudiences.GetProviderName(), t.ProviderAndAudiences.GetAudiences())
+		return f.compileProviderRequirement(t.ProviderAndAudiences.GetProviderName(), t.ProviderAndAudiences.GetAudiences())
 	case *jwtv3.JwtRequirement_AllowMissing:
-		return requirement{need: anyProvider}, nil
+		return requirement{kind: requireIfPresent}, nil
 	case *jwtv3.JwtRequirement_AllowMissingOrFailed:
-		return requirement{need: anyProvider, orFailed: true}, nil
+		return requirement{kind: requireIfPresent, allowFailed: true}, nil
 	case *jwtv3.JwtRequirement_RequiresAll:
-		r.need = allOf
-		r.parts, err = f.compileRequirements(t.RequiresAll.GetRequirements())
+		r.kind = requireAll
+		r.children, err = f.compileRequirements(t.RequiresAll.GetRequirements())
 		return r, err
 	case *jwtv3.JwtRequirement_RequiresAny:
-		return f.compileAny(t.RequiresAny.GetRequirements())
+		return f.compileRequiresAny(t.RequiresAny.GetRequirements())
 	case *jwtv3.JwtRequirement_ExtractOnlyWithoutValidation:
 		return r, errors.New("extract_only_without_validation: not supported, because policies would trust unverified tokens")
 	}
 	return r, fmt.Errorf("unsupported requirement type %T", c.GetRequiresType())
 }
 
-func (f *httpFilter) requireProvider(name string, only []string) (requirement, error) {
+func (f *httpFilter) compileProviderRequirement(name string, only []string) (requirement, error) {
 	p := f.providers[name]
 	if p == nil {
 		return requirement{}, fmt.Errorf("provider %q is not configured", name)
 	}
-	return requirement{need: oneProvider, provider: p, audiences: newAudiences(only)}, nil
+	return requirement{kind: requireOneProvider, provider: p, audiences: newAudienceList(only)}, nil
 }
 
 func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]requirement, error) {
-	return xdsvalue.Each("requirements[%d]: %w", list, f.compileRequirement)
+	return xdsvalue.CompileEach("requirements[%d]: %w", list, f.compileRequirement)
 }
 
 // compileAny takes out the parts that only allow something: they say what a token that is missing, or that all others refuse, means.
-func (f *httpFilter) compileAny(list []*jwtv3.JwtRequirement) (r requirement, err error) {
-	r.need = anyOf
+func (f *httpFilter) compileRequiresAny(list []*jwtv3.JwtRequirement) (r requirement, err error) {
+	r.kind = requireAny
 	var real []*jwtv3.JwtRequirement
 	for _, c := range list {
 		switch c.GetRequiresType().(type) {
 		case *jwtv3.JwtRequirement_AllowMissing:
-			r.orMissing = true
+			r.allowMissing = true
 		case *jwtv3.JwtRequirement_AllowMissingOrFailed:
-			r.orFailed = true
+			r.allowFailed = true
 		default:
 			real = append(real, c)
 		}
 	}
 	if len(real) == 0 {
-		r.need = anyProvider
+		r.kind = requireIfPresent
 	}
-	r.parts, err = f.compileRequirements(real)
+	r.children, err = f.compileRequirements(real)
 	return r, err
 }
 
 // met asks whether the request has what is required. The status says what is wrong, in the words that Envoy would choose.
-func (r *requirement) met(c *check) status {
-	switch r.need {
-	case oneProvider:
-		return r.byProvider(c)
-	case anyProvider:
-		return r.byAnybody(c)
-	case allOf:
-		for i := range r.parts {
-			if s := r.parts[i].met(c); s != valid {
+func (r *requirement) evaluate(c *requestCheck) verifyStatus {
+	switch r.kind {
+	case requireOneProvider:
+		return r.evaluateProvider(c)
+	case requireIfPresent:
+		return r.evaluateIfPresent(c)
+	case requireAll:
+		for i := range r.children {
+			if s := r.children[i].evaluate(c); s != statusValid {
 				return s
 			}
 		}
-	case anyOf:
-		return r.any(c)
+	case requireAny:
+		return r.evaluateAny(c)
 	}
-	return valid
+	return statusValid
 }
 
 // any prefers to tell what is wrong with a token over that it is another issuer's, and that over that there is none.
-func (r *requirement) any(c *check) status {
-	worst := missing
-	for i := range r.parts {
-		s := r.parts[i].met(c)
-		if s == valid || c.gone {
+func (r *requirement) evaluateAny(c *requestCheck) verifyStatus {
+	worst := statusMissing
+	for i := range r.children {
+		s := r.children[i].evaluate(c)
+		if s == statusValid || c.clientAborted {
 			return s
 		}
-		if s != missing && s != unknownIssuer || worst == missing {
+		if s != statusMissing && s != statusUnknownIssuer || worst == statusMissing {
 			worst = s
 		}
 	}
-	if r.orFailed || r.orMissing && worst == missing {
-		return valid
+	if r.allowFailed || r.allowMissing && worst == statusMissing {
+		return statusValid
 	}
 	return worst
 }
 
 // usual is how many tokens a request has at most, usually: for so many no memory is taken.
-const usual = 4
+const typicalMaxTokens = 4
 
 // byProvider asks for a token of one provider. All that are where it looks must be good, or the endpoint might use a bad one.
-func (r *requirement) byProvider(c *check) status {
+func (r *requirement) evaluateProvider(c *requestCheck) verifyStatus {
 	p := r.provider
-	p.removeOutputs(c.x.Request)
-	var list [usual]found
-	tokens := p.places.find(c.x.Request, list[:0])
+	p.removeOutputHeaders(c.exchange.Request)
+	var list [typicalMaxTokens]extractedToken
+	tokens := p.locations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return c.fail(c.f.single, missing)
+		return c.recordFailure(c.filter.soleProvider, statusMissing)
 	}
 	for i := range slices.Backward(tokens) {
-		a, s := p.take(c, &tokens[i], r.audiences)
-		if s != valid {
-			return c.fail(p, s)
+		a, s := p.verifyToken(c, &tokens[i], r.audiences)
+		if s != statusValid {
+			return c.recordFailure(p, s)
 		}
-		p.apply(c, &tokens[i], a)
+		p.applyToRequest(c, &tokens[i], a)
 	}
-	return valid
+	return statusValid
 }
 
 // byAnybody looks at the tokens of all providers, of which none is required.
-func (r *requirement) byAnybody(c *check) status {
-	var list [usual]found
-	tokens := c.f.places.find(c.x.Request, list[:0])
+func (r *requirement) evaluateIfPresent(c *requestCheck) verifyStatus {
+	var list [typicalMaxTokens]extractedToken
+	tokens := c.filter.locations.findTokens(c.exchange.Request, list[:0])
 	if len(tokens) == 0 {
-		return valid
+		return statusValid
 	}
-	first := valid
+	first := statusValid
 	for i := range slices.Backward(tokens) {
-		p, s := c.f.issuedBy(tokens[i].text)
-		if s == valid {
-			var a *accepted
-			if a, s = p.take(c, &tokens[i], nil); s == valid {
-				p.apply(c, &tokens[i], a)
+		p, s := c.filter.providerForToken(tokens[i].raw)
+		if s == statusValid {
+			var a *verifiedToken
+			if a, s = p.verifyToken(c, &tokens[i], nil); s == statusValid {
+				p.applyToRequest(c, &tokens[i], a)
 				continue
 			}
 		}
-		if c.fail(p, s); first == valid {
+		if c.recordFailure(p, s); first == statusValid {
 			first = s
 		}
-		if c.gone {
+		if c.clientAborted {
 			return s
 		}
 	}
-	if r.orFailed {
-		return valid
+	if r.allowFailed {
+		return statusValid
 	}
 	return first
 }
 
 // issuedBy finds the provider of a token's issuer, or else the first one that takes any.
-func (f *httpFilter) issuedBy(text string) (*provider, status) {
-	t, s := parse(text)
-	if s != valid {
-		return f.single, s
+func (f *httpFilter) providerForToken(text string) (*provider, verifyStatus) {
+	t, s := parseToken(text)
+	if s != statusValid {
+		return f.soleProvider, s
 	}
 	var other *provider
 	for _, name := range slices.Sorted(maps.Keys(f.providers)) {
 		switch p := f.providers[name]; {
 		case p.issuer == t.issuer:
-			return p, valid
+			return p, statusValid
 		case p.issuer == "" && other == nil:
 			other = p
 		}
 	}
 	if other == nil {
-		return f.single, unknownIssuer
+		return f.soleProvider, statusUnknownIssuer
 	}
-	return other, valid
+	return other, statusValid
 }
 
 // fail notes a status in the metadata, if the provider wants that. nil: nobody does.
-func (c *check) fail(p *provider, s status) status {
-	if p != nil && p.failed != "" {
-		c.x.Metadata.Set(namespace, p.failed, structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
+func (c *requestCheck) recordFailure(p *provider, s verifyStatus) verifyStatus {
+	if p != nil && p.failedStatusKey != "" {
+		c.exchange.Metadata.Set(metadataNamespace, p.failedStatusKey, structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{
 			"code": structpb.NewNumberValue(float64(s)), "message": structpb.NewStringValue(s.String()),
 		}}))
 	}

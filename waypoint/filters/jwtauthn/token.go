@@ -10,89 +10,89 @@ import (
 )
 
 // maxNesting bounds the JSON of a token: what is in another thing counts as one more. It is the limit of Envoy's parser.
-const maxNesting = 100
+const maxJSONDepth = 100
 
 // token is a JWT that has been read, but not verified.
-type token struct {
-	facts
-	text           string // as it came
-	signed         string // all of it; the signature has no padding
-	payload        string // the second section, as it came
+type parsedToken struct {
+	registeredClaims
+	raw            string // as it came
+	compactJWS     string // all of it; the signature has no padding
+	encodedPayload string // the second section, as it came
 	header, claims *structpb.Struct
 	alg, kid       string
 }
 
 // facts are what is asked of a token at each use.
-type facts struct {
-	issuer, subject    string
-	audiences          []string
-	notBefore, expires uint64 // Unix seconds
-	hasExpiry          bool
+type registeredClaims struct {
+	issuer, subject      string
+	audiences            []string
+	notBefore, expiresAt uint64 // Unix seconds
+	hasExpiry            bool
 }
 
 // parse reads a token as Envoy does, so that what is wrong with it has the same name.
-func parse(text string) (*token, status) {
+func parseToken(text string) (*parsedToken, verifyStatus) {
 	first, rest, _ := strings.Cut(text, ".")
 	second, third, _ := strings.Cut(rest, ".")
 	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {
-		return nil, badFormat
+		return nil, statusBadFormat
 	}
-	t := &token{text: text, payload: second}
-	header, ok := decode(first)
+	t := &parsedToken{raw: text, encodedPayload: second}
+	header, ok := decodeSegment(first)
 	if !ok {
-		return nil, badHeader
+		return nil, statusBadHeaderBase64
 	}
-	if t.header, ok = object(header); !ok {
-		return nil, badHeaderJSON
+	if t.header, ok = parseJSONObject(header); !ok {
+		return nil, statusBadHeaderJSON
 	}
-	switch t.alg, ok = stringOf(t.header, "alg"); {
+	switch t.alg, ok = stringField(t.header, "alg"); {
 	case !ok || t.header.Fields["alg"] == nil:
-		return nil, badAlg
-	case algorithms[t.alg].keyType == "":
-		return nil, unknownAlg
+		return nil, statusBadAlg
+	case keySpecsByAlg[t.alg].keyType == "":
+		return nil, statusUnknownAlg
 	}
-	if t.kid, ok = stringOf(t.header, "kid"); !ok {
-		return nil, badKid
+	if t.kid, ok = stringField(t.header, "kid"); !ok {
+		return nil, statusBadKid
 	}
-	claims, ok := decode(second)
+	claims, ok := decodeSegment(second)
 	if !ok {
-		return nil, badPayload
+		return nil, statusBadPayloadBase64
 	}
-	if t.claims, ok = object(claims); !ok {
-		return nil, badPayloadJSON
+	if t.claims, ok = parseJSONObject(claims); !ok {
+		return nil, statusBadPayloadJSON
 	}
-	if s := t.readClaims(); s != valid {
+	if s := t.parseRegisteredClaims(); s != statusValid {
 		return nil, s
 	}
-	if _, ok = decode(third); !ok {
-		return nil, badSignature
+	if _, ok = decodeSegment(third); !ok {
+		return nil, statusBadSignatureBase64
 	}
-	t.signed = first + "." + second + "." + strings.TrimRight(third, "=")
-	return t, valid
+	t.compactJWS = first + "." + second + "." + strings.TrimRight(third, "=")
+	return t, statusValid
 }
 
 // readClaims takes out what every token is asked for.
-func (t *token) readClaims() status {
+func (t *parsedToken) parseRegisteredClaims() verifyStatus {
 	var ok bool
-	if t.issuer, ok = stringOf(t.claims, "iss"); !ok {
-		return badIss
+	if t.issuer, ok = stringField(t.claims, "iss"); !ok {
+		return statusBadIss
 	}
-	if t.subject, ok = stringOf(t.claims, "sub"); !ok {
-		return badSub
+	if t.subject, ok = stringField(t.claims, "sub"); !ok {
+		return statusBadSub
 	}
-	if _, s := seconds(t.claims, "iat", badIat, iatRange); s != valid {
+	if _, s := unixTimeField(t.claims, "iat", statusBadIat, statusIatOutOfRange); s != statusValid {
 		return s
 	}
-	var s status
-	if t.notBefore, s = seconds(t.claims, "nbf", badNbf, nbfRange); s != valid {
+	var s verifyStatus
+	if t.notBefore, s = unixTimeField(t.claims, "nbf", statusBadNbf, statusNbfOutOfRange); s != statusValid {
 		return s
 	}
-	if t.expires, s = seconds(t.claims, "exp", badExp, expRange); s != valid {
+	if t.expiresAt, s = unixTimeField(t.claims, "exp", statusBadExp, statusExpOutOfRange); s != statusValid {
 		return s
 	}
 	t.hasExpiry = t.claims.Fields["exp"] != nil
-	if _, ok = stringOf(t.claims, "jti"); !ok {
-		return badJti
+	if _, ok = stringField(t.claims, "jti"); !ok {
+		return statusBadJti
 	}
 	switch aud := t.claims.Fields["aud"]; kind := aud.GetKind().(type) {
 	case nil:
@@ -102,33 +102,33 @@ func (t *token) readClaims() status {
 		for _, v := range kind.ListValue.GetValues() {
 			s, ok := v.GetKind().(*structpb.Value_StringValue)
 			if !ok {
-				return badAud
+				return statusBadAud
 			}
 			t.audiences = append(t.audiences, s.StringValue)
 		}
 	default:
-		return badAud
+		return statusBadAud
 	}
-	return valid
+	return statusValid
 }
 
 // current compares the token's times with the clock, in Unix seconds.
-func (t *facts) current(now, skew uint64) status {
+func (t *registeredClaims) checkTimes(now, skew uint64) verifyStatus {
 	if now+skew < t.notBefore {
-		return notYetValid
+		return statusNotYetValid
 	}
-	if t.hasExpiry && now > skew && now-skew > t.expires {
-		return expired
+	if t.hasExpiry && now > skew && now-skew > t.expiresAt {
+		return statusExpired
 	}
-	return valid
+	return statusValid
 }
 
 // space is what Envoy's decoder skips. No signature is good for a token that has some (see verify).
-const space = " \t\r\n\v\f"
+const asciiWhitespace = " \t\r\n\v\f"
 
 // decode takes base64url, with its padding or without.
-func decode(section string) ([]byte, bool) {
-	if strings.ContainsAny(section, space) {
+func decodeSegment(section string) ([]byte, bool) {
+	if strings.ContainsAny(section, asciiWhitespace) {
 		section = strings.Join(strings.Fields(section), "")
 	}
 	if bare := strings.TrimRight(section, "="); len(bare) != len(section) {
@@ -142,16 +142,16 @@ func decode(section string) ([]byte, bool) {
 }
 
 // object reads a JSON object. One that names a field twice is none: who reads it later could take the other value.
-func object(b []byte) (*structpb.Struct, bool) {
+func parseJSONObject(b []byte) (*structpb.Struct, bool) {
 	s := &structpb.Struct{}
-	if nesting(b) > maxNesting || protojson.Unmarshal(b, s) != nil {
+	if jsonDepth(b) > maxJSONDepth || protojson.Unmarshal(b, s) != nil {
 		return nil, false
 	}
 	return s, true
 }
 
 // nesting is how deep the objects and lists of a JSON text are.
-func nesting(b []byte) (deepest int) {
+func jsonDepth(b []byte) (deepest int) {
 	depth, quoted := 0, false
 	for i := 0; i < len(b); i++ {
 		switch c := b[i]; {
@@ -171,7 +171,7 @@ func nesting(b []byte) (deepest int) {
 }
 
 // stringOf returns a string, "" if there is none; false: it is something else.
-func stringOf(s *structpb.Struct, name string) (string, bool) {
+func stringField(s *structpb.Struct, name string) (string, bool) {
 	switch v := s.GetFields()[name].GetKind().(type) {
 	case nil:
 		return "", true
@@ -182,15 +182,15 @@ func stringOf(s *structpb.Struct, name string) (string, bool) {
 }
 
 // seconds returns a point in time, 0 if there is none.
-func seconds(s *structpb.Struct, name string, noNumber, outOfRange status) (uint64, status) {
+func unixTimeField(s *structpb.Struct, name string, noNumber, outOfRange verifyStatus) (uint64, verifyStatus) {
 	switch v := s.GetFields()[name].GetKind().(type) {
 	case nil:
-		return 0, valid
+		return 0, statusValid
 	case *structpb.Value_NumberValue:
 		if v.NumberValue < 0 || v.NumberValue >= math.MaxUint64 {
 			return 0, outOfRange
 		}
-		return uint64(v.NumberValue), valid
+		return uint64(v.NumberValue), statusValid
 	}
 	return 0, noNumber
 }

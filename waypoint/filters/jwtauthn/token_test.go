@@ -13,43 +13,43 @@ import (
 )
 
 // Each section of a token has its own complaint.
-func TestSectionsOfAToken(t *testing.T) {
+func TestTokenSegmentErrors(t *testing.T) {
 	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
 	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
-	for text, want := range map[string]status{
-		header + "." + claims + ".AA":              valid,
-		header + "." + claims + ".AA==":            valid,
-		"." + claims + ".AA":                       badFormat,
-		header + "..AA":                            badFormat,
-		header + "." + claims + ".":                badFormat,
-		encode(`{"alg":1}`) + "." + claims + ".AA": badAlg,
-		header + ".!.AA":                           badPayload,
-		header + "." + claims + ".A===":            badSignature,
-		header + "." + claims + ".AAAAA===":        badSignature,
+	for text, want := range map[string]verifyStatus{
+		header + "." + claims + ".AA":              statusValid,
+		header + "." + claims + ".AA==":            statusValid,
+		"." + claims + ".AA":                       statusBadFormat,
+		header + "..AA":                            statusBadFormat,
+		header + "." + claims + ".":                statusBadFormat,
+		encode(`{"alg":1}`) + "." + claims + ".AA": statusBadAlg,
+		header + ".!.AA":                           statusBadPayloadBase64,
+		header + "." + claims + ".A===":            statusBadSignatureBase64,
+		header + "." + claims + ".AAAAA===":        statusBadSignatureBase64,
 	} {
-		if _, got := parse(text); got != want {
+		if _, got := parseToken(text); got != want {
 			t.Errorf("%s: %v, want %v", text, got, want)
 		}
 	}
 }
 
 // Only brackets outside of strings count, and only while they are open.
-func TestNesting(t *testing.T) {
+func TestJSONDepth(t *testing.T) {
 	for text, want := range map[string]int{
 		`1`: 0, `{}`: 1, `[[],[],[]]`: 2, `[{},{},{}]`: 2, `[[[]],[]]`: 3, `[1,[2,[3]]]`: 3,
 		`["[[{{"]`: 1, `["]]",[]]`: 2, `["\"[["]`: 1, `["\\",[]]`: 2, `["a",[]]`: 2, `["",[]]`: 2,
 	} {
-		if got := nesting([]byte(text)); got != want {
+		if got := jsonDepth([]byte(text)); got != want {
 			t.Errorf("%s: %d, want %d", text, got, want)
 		}
 	}
 }
 
 // changedKey is the JWKS with the key of an algorithm, some of whose members are set, or removed by nil.
-func changedKey(t *testing.T, alg string, members map[string]any) []byte {
+func modifiedJWKS(t *testing.T, alg string, members map[string]any) []byte {
 	t.Helper()
 	var set map[string][]map[string]any
-	if err := json.Unmarshal([]byte(newIssuer().keys(t, alg)), &set); err != nil {
+	if err := json.Unmarshal([]byte(sharedTestIssuer().jwksJSON(t, alg)), &set); err != nil {
 		t.Fatal(err)
 	}
 	for name, v := range members {
@@ -65,26 +65,26 @@ func changedKey(t *testing.T, alg string, members map[string]any) []byte {
 }
 
 // A key verifies the tokens that name it. What it does not say of itself is open, save its curve: that of its algorithm, or P-256.
-func TestWhichKeyVerifies(t *testing.T) {
+func TestKeyMatchingByKidAndAlg(t *testing.T) {
 	for _, c := range []struct {
 		alg     string
 		members map[string]any
-		want    status
+		want    verifyStatus
 	}{
-		{"HS256", map[string]any{"kid": "other"}, unknownKey},
-		{"HS256", map[string]any{"alg": "HS384"}, unknownKey},
-		{"HS256", map[string]any{"kid": nil, "alg": nil}, valid},
-		{"HS256", map[string]any{"crv": "P-256"}, valid},
-		{"HS256", map[string]any{"k": "YQ"}, notVerified},
-		{"ES256", map[string]any{"crv": nil, "alg": nil}, valid},
-		{"ES384", map[string]any{"crv": nil}, valid},
-		{"ES384", map[string]any{"alg": nil}, valid},
+		{"HS256", map[string]any{"kid": "other"}, statusUnknownKey},
+		{"HS256", map[string]any{"alg": "HS384"}, statusUnknownKey},
+		{"HS256", map[string]any{"kid": nil, "alg": nil}, statusValid},
+		{"HS256", map[string]any{"crv": "P-256"}, statusValid},
+		{"HS256", map[string]any{"k": "YQ"}, statusVerificationFailed},
+		{"ES256", map[string]any{"crv": nil, "alg": nil}, statusValid},
+		{"ES384", map[string]any{"crv": nil}, statusValid},
+		{"ES384", map[string]any{"alg": nil}, statusValid},
 	} {
-		set, err := parseKeys(changedKey(t, c.alg, c.members))
+		set, err := parseJWKS(modifiedJWKS(t, c.alg, c.members))
 		if err != nil {
 			t.Fatalf("%s %v: %v", c.alg, c.members, err)
 		}
-		token, _ := parse(newIssuer().sign(t, c.alg, `{}`))
+		token, _ := parseToken(sharedTestIssuer().sign(t, c.alg, `{}`))
 		if got := set.verify(token); got != c.want {
 			t.Errorf("%s %v: %v, want %v", c.alg, c.members, got, c.want)
 		}
@@ -92,20 +92,20 @@ func TestWhichKeyVerifies(t *testing.T) {
 }
 
 // A token that names a key is not verified by another one of the set. One that names none may be any key's.
-func TestTokenOfTheOtherKey(t *testing.T) {
-	i := newIssuer()
-	set, err := parseKeys([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` + strings.TrimPrefix(i.keys(t, "HS256"), `{"keys":[`)))
+func TestKidRestrictsVerificationKey(t *testing.T) {
+	i := sharedTestIssuer()
+	set, err := parseJWKS([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` + strings.TrimPrefix(i.jwksJSON(t, "HS256"), `{"keys":[`)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for text, want := range map[string]status{
-		i.sign(t, "HS256", `{}`):                                                       valid,
-		i.sign(t, "HS256", `{}`, "kid", "a"):                                           notVerified,
-		i.sign(t, "HS256", `{}`, "jwk", "no key"):                                      notVerified,
-		compact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): valid,
-		i.sign(t, "HS256", `{}`) + "\n":                                                notVerified, // base64 would skip it
+	for text, want := range map[string]verifyStatus{
+		i.sign(t, "HS256", `{}`):                  statusValid,
+		i.sign(t, "HS256", `{}`, "kid", "a"):      statusVerificationFailed,
+		i.sign(t, "HS256", `{}`, "jwk", "no key"): statusVerificationFailed,
+		signCompact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): statusValid,
+		i.sign(t, "HS256", `{}`) + "\n": statusVerificationFailed, // base64 would skip it
 	} {
-		token, _ := parse(text)
+		token, _ := parseToken(text)
 		if got := set.verify(token); got != want {
 			t.Errorf("%q: %v, want %v", text, got, want)
 		}
@@ -113,7 +113,7 @@ func TestTokenOfTheOtherKey(t *testing.T) {
 }
 
 // Keys that nothing can be verified with are left out, and the error says why.
-func TestKeysThatAreOfNoUse(t *testing.T) {
+func TestUnusableKeyErrors(t *testing.T) {
 	for _, c := range []struct {
 		alg     string
 		members map[string]any
@@ -125,15 +125,15 @@ func TestKeysThatAreOfNoUse(t *testing.T) {
 		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
 	} {
-		if _, err := parseKeys(changedKey(t, c.alg, c.members)); err == nil || !strings.Contains(err.Error(), c.want) {
+		if _, err := parseJWKS(modifiedJWKS(t, c.alg, c.members)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
 		}
 	}
 }
 
 // A verified token counts towards the bound with all that is kept of it, and is not verified again.
-func TestWhatIsKeptOfAToken(t *testing.T) {
-	w := newWorld(nil)
+func TestCachedTokenSize(t *testing.T) {
+	w := newTestEnv(nil)
 	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
 	for fields, more := range map[string]int{
 		``: 0,
@@ -141,56 +141,56 @@ func TestWhatIsKeptOfAToken(t *testing.T) {
 		`,"payload_in_metadata":"p"`:                                       5*160 + len("iss"+"me"+"list"+"abc"),
 		`,"header_in_metadata":"h"`:                                        3*160 + len("alg"+"HS256"+"kid"+"HS256"),
 	} {
-		f := w.filter(t, w.withSecret(t, "me", fields), "").(*httpFilter)
-		answers(t, f, bearer(token), "")
-		kept := f.memory.tokens.get(f.single.number, token)
+		f := w.buildFilter(t, w.hmacProviderJSON(t, "me", fields), "").(*httpFilter)
+		wantOutcome(t, f, bearerHeader(token), "")
+		kept := f.shared.tokenCache.get(f.soleProvider.id, token)
 		if want := 512 + len(token) + more; kept == nil || kept.size != want {
 			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
 		}
-		answers(t, f, bearer(token), "")
-		if f.memory.tokens.get(f.single.number, token) != kept {
+		wantOutcome(t, f, bearerHeader(token), "")
+		if f.shared.tokenCache.get(f.soleProvider.id, token) != kept {
 			t.Errorf("%s: it was verified again", fields)
 		}
 	}
 }
 
 // A generation of tokens takes 4 MiB. A token that is verified again takes the place of what was known of it.
-func TestGenerationsOfTokens(t *testing.T) {
-	var c tokens
-	put := func(n int) *accepted {
-		a := &accepted{text: fmt.Sprint(n), size: 1 << 20}
+func TestTokenCacheGenerations(t *testing.T) {
+	var c tokenCache
+	put := func(n int) *verifiedToken {
+		a := &verifiedToken{raw: fmt.Sprint(n), size: 1 << 20}
 		c.put(1, a)
 		return a
 	}
 	for n := range 4 {
 		put(n)
-		if again := put(n); c.get(1, again.text) != again {
+		if again := put(n); c.get(1, again.raw) != again {
 			t.Errorf("token %d is not replaced", n)
 		}
 	}
-	if len(c.young) != 4 || len(c.old) != 0 {
-		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.young), len(c.old))
+	if len(c.current) != 4 || len(c.previous) != 0 {
+		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.current), len(c.previous))
 	}
 	for n := range 4 {
 		put(4 + n)
 	}
-	if len(c.young) != 4 || len(c.old) != 4 {
-		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.young), len(c.old))
+	if len(c.current) != 4 || len(c.previous) != 4 {
+		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.current), len(c.previous))
 	}
 }
 
 // The log says what a refused token says of itself. It blames the keys only where they could not be fetched.
-func TestWhyATokenIsRefused(t *testing.T) {
-	w := newWorld(nil)
-	f := w.filter(t, w.provider(t, ""), "")
+func TestRejectionReasonIncludesClaims(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, ""), "")
 	for token, want := range map[string]string{
 		w.sign(t, "HS256", `{"iss":"me"}`):            `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
 		w.sign(t, "HS256", `{"iss":"me","exp":1}`):    `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
 		w.sign(t, "HS256", `{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
 	} {
-		x := New("GET", "/", bearer(token))
+		x := New("GET", "/", bearerHeader(token))
 		f.Request(x)
-		if got := x.TakeReply().Why; got != want {
+		if got := x.TakeReply().Reason; got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}

@@ -43,63 +43,65 @@ import (
 )
 
 // HTTP returns the compiler. What it compiles shares the buckets of what it has compiled before.
-func HTTP(o deps.Parts) filter.Compiler[filter.HTTP] { return compiler(o, now, rand.Uint64N) }
-
-// source is what all filters have in common.
-type source struct {
-	deps.Parts
-	memory *memory
-	now    func() time.Duration
-	draw   func(n uint64) uint64
+func HTTP(o deps.Deps) filter.Compiler[filter.HTTP] {
+	return newCompiler(o, monotonicNow, rand.Uint64N)
 }
 
-func compiler(o deps.Parts, now func() time.Duration, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	s := &source{Parts: o, memory: &memory{}, now: now, draw: draw}
-	out := filter.Of(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
+// source is what all filters have in common.
+type sharedState struct {
+	deps.Deps
+	cache *limiterCache
+	now   func() time.Duration
+	randN func(n uint64) uint64
+}
+
+func newCompiler(o deps.Deps, now func() time.Duration, randN func(n uint64) uint64) filter.Compiler[filter.HTTP] {
+	s := &sharedState{Deps: o, cache: &limiterCache{}, now: now, randN: randN}
+	out := filter.NewCompiler(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
 		c, err := s.compile(string(name), config)
-		return &httpFilter{Named: name, source: s, settings: c}, err
+		return &httpFilter{Named: name, sharedState: s, settings: c}, err
 	})
-	out.NewRouteAt = func(place string, config proto.Message) (any, error) {
-		c, err := filter.As[*localv3.LocalRateLimit](config)
+	out.NewRouteAt = func(location string, config proto.Message) (any, error) {
+		c, err := filter.ConfigAs[*localv3.LocalRateLimit](config)
 		if err != nil {
 			return nil, err
 		}
-		here, err := s.compile("route "+place, c)
+		routeSettings, err := s.compile("route "+location, c)
 		if err != nil {
 			return nil, err
 		}
-		if here.plan.all == nil { // as in Envoy
+		if routeSettings.limitConfig.defaultConfig == nil { // as in Envoy
 			return nil, errors.New("token_bucket: is required in per-route configuration")
 		}
-		return here, nil
+		return routeSettings, nil
 	}
 	return out
 }
 
 // settings are one configuration.
 type settings struct {
-	filter.Noted
-	plan  *plan
-	place *place
+	filter.NoteList
+	limitConfig *limitConfig
+	limiters    *limiterSet
 
-	enabled, enforced callout.Share // without one: none, as in Envoy
+	enabled, enforced callout.Fraction // without one: none, as in Envoy
 	perConnection     bool
 
-	limits     []route.RateLimit // rate_limits of the filter; none: those of the route
+	rateLimits []route.RateLimit // rate_limits of the filter; none: those of the route
 	stage      uint32
-	hostLimits route.HostLimits
+	hostLimits route.HostLimitMode
 
-	status                int
-	grpc                  telemetry.GRPCStatus
-	answer                route.HeaderOps // response_headers_to_add
-	request               route.HeaderOps // request_headers_to_add_when_not_enforced
-	tellLimit, retryAfter bool
+	status                           int
+	grpcStatus                       telemetry.GRPCStatus
+	responseHeaders                  route.HeaderOps // response_headers_to_add
+	unenforcedHeaders                route.HeaderOps // request_headers_to_add_when_not_enforced
+	sendLimitHeaders, sendRetryAfter bool
 
 	// counters
-	on, ok, limited, stopped, shadowed *metrics.Counter
+	enabledCount, okCount, limitedCount, enforcedCount, shadowCount *metrics.Counter
 }
 
-func (s *source) compile(at string, c *localv3.LocalRateLimit) (*settings, error) {
+func (s *sharedState) compile(location string, c *localv3.LocalRateLimit) (*settings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
 		return nil, errors.New("local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
 	}
@@ -107,39 +109,39 @@ func (s *source) compile(at string, c *localv3.LocalRateLimit) (*settings, error
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
 	}
 	out := &settings{
-		enabled: callout.NewShare(c.GetFilterEnabled(), callout.Share{}), enforced: callout.NewShare(c.GetFilterEnforced(), callout.Share{}),
+		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.Fraction{}), enforced: callout.RuntimeFraction(c.GetFilterEnforced(), callout.Fraction{}),
 		perConnection: c.GetLocalRateLimitPerDownstreamConnection(),
 		stage:         c.GetStage(), status: http.StatusTooManyRequests,
-		tellLimit:  c.GetEnableXRatelimitHeaders() == ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
-		retryAfter: c.GetEnableRetryAfterHeader(),
-		on:         counter("enabled"), ok: counter("ok"), limited: counter("rate_limited"), stopped: counter("enforced"),
-		shadowed: counter("shadow_mode"),
+		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == ratelimitv3.XRateLimitHeadersRFCVersion_DRAFT_VERSION_03,
+		sendRetryAfter:   c.GetEnableRetryAfterHeader(),
+		enabledCount:     counter("enabled"), okCount: counter("ok"), limitedCount: counter("rate_limited"), enforcedCount: counter("enforced"),
+		shadowCount: counter("shadow_mode"),
 	}
 	if code := c.GetStatus().GetCode(); code >= http.StatusBadRequest {
 		out.status = int(code)
 	}
 	if c.GetRateLimitedAsResourceExhausted() {
-		out.grpc = telemetry.GRPC(8)
+		out.grpcStatus = telemetry.GRPC(8)
 	}
 	switch c.GetVhRateLimits() {
 	case ratelimitv3.VhRateLimitsOptions_INCLUDE:
-		out.hostLimits = route.HostLimitsToo
+		out.hostLimits = route.HostLimitsInclude
 	case ratelimitv3.VhRateLimitsOptions_IGNORE:
-		out.hostLimits = route.NoHostLimits
+		out.hostLimits = route.HostLimitsIgnore
 	}
 	var err error
-	if out.plan, err = newPlan(c); err != nil {
+	if out.limitConfig, err = newLimitConfig(c); err != nil {
 		return nil, err
 	}
-	if err = out.parts(c, s.Routes); err != nil {
+	if err = out.compileLimitsAndHeaders(c, s.Routes); err != nil {
 		return nil, err
 	}
-	out.place, err = s.find(at, c)
+	out.limiters, err = s.limitersFor(location, c)
 	return out, err
 }
 
 // parts compiles what routes have, too.
-func (s *settings) parts(c *localv3.LocalRateLimit, o route.Options) error {
+func (s *settings) compileLimitsAndHeaders(c *localv3.LocalRateLimit, o route.Options) error {
 	for i, l := range c.GetRateLimits() {
 		if l.GetHitsAddend().GetIsNegativeHits() { // as in Envoy
 			return fmt.Errorf("rate_limits[%d].hits_addend.is_negative_hits: only supported with a global rate limit service", i)
@@ -147,107 +149,107 @@ func (s *settings) parts(c *localv3.LocalRateLimit, o route.Options) error {
 	}
 	var notes [3][]string
 	var err error
-	if s.limits, notes[0], err = route.CompileRateLimits(c.GetRateLimits(), o); err != nil {
+	if s.rateLimits, notes[0], err = route.CompileRateLimits(c.GetRateLimits(), o); err != nil {
 		return err
 	}
-	if s.answer, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o); err != nil {
+	if s.responseHeaders, notes[1], err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o); err != nil {
 		return err
 	}
-	s.request, notes[2], err = route.CompileHeaders("request_headers", c.GetRequestHeadersToAddWhenNotEnforced(), o)
+	s.unenforcedHeaders, notes[2], err = route.CompileHeaders("request_headers", c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
-		s.Noted = append(s.Noted, n...)
+		s.NoteList = append(s.NoteList, n...)
 	}
 	return err
 }
 
-func newPlan(c *localv3.LocalRateLimit) (*plan, error) {
-	const defaultKinds = 20 // Envoy's max_dynamic_descriptors
-	p := &plan{maxKinds: xdsvalue.Or(c.GetMaxDynamicDescriptors(), defaultKinds), allToo: xdsvalue.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true)}
+func newLimitConfig(c *localv3.LocalRateLimit) (*limitConfig, error) {
+	const defaultMaxDynamic = 20 // Envoy's max_dynamic_descriptors
+	p := &limitConfig{maxDynamicBuckets: xdsvalue.Or(c.GetMaxDynamicDescriptors(), defaultMaxDynamic), alwaysConsumeDefault: xdsvalue.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true)}
 	if b := c.GetTokenBucket(); b != nil {
-		all, err := newSize(b)
+		all, err := newBucketConfig(b)
 		if err != nil {
 			return nil, err
 		}
-		p.all = &all
+		p.defaultConfig = &all
 	}
 	return p, p.addLimits(c.GetDescriptors())
 }
 
 // find returns the place of the configuration's buckets. What says nothing of them may change without a new one.
-func (s *source) find(at string, c *localv3.LocalRateLimit) (*place, error) {
-	about := &localv3.LocalRateLimit{
+func (s *sharedState) limitersFor(location string, c *localv3.LocalRateLimit) (*limiterSet, error) {
+	bucketFields := &localv3.LocalRateLimit{
 		TokenBucket: c.GetTokenBucket(), Descriptors: c.GetDescriptors(), MaxDynamicDescriptors: c.GetMaxDynamicDescriptors(),
 		AlwaysConsumeDefaultTokenBucket: c.GetAlwaysConsumeDefaultTokenBucket(),
 	}
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(about)
+	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(bucketFields)
 	if err != nil {
 		return nil, err
 	}
-	return s.memory.place(at + "\x00" + string(b)), nil
+	return s.cache.getOrCreateSet(location + "\x00" + string(b)), nil
 }
 
 type httpFilter struct {
-	*source
+	*sharedState
 	filter.Named
 	*settings
 }
 
 // Request takes a token, or answers.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.At(x, f.Name(), f.settings)
-	if !s.enabled.HitsBy(f.draw) {
+	s := filter.PerRouteOr(x, f.Name(), f.settings)
+	if !s.enabled.SampleWith(f.randN) {
 		return filter.Continue
 	}
-	s.on.Inc()
+	s.enabledCount.Inc()
 	now := f.now()
-	w := whose{chain: x.Record.FilterChain}
+	w := limiterKey{chain: x.Record.FilterChain}
 	if s.perConnection {
-		w.conn = x.Conn.ID
+		w.connID = x.Conn.ID
 	}
-	v := s.place.limiter(w, s.plan, now).take(s.describe(x), now)
-	if v.bucket != nil && (v.headers == route.SendLimitHeaders || v.headers == route.LimitHeadersAsFilter && s.tellLimit) {
+	v := s.limiters.limiterFor(w, s.limitConfig, now).take(s.descriptors(x), now)
+	if v.bucket != nil && (v.headers == route.LimitHeadersOn || v.headers == route.LimitHeadersDefault && s.sendLimitHeaders) {
 		x.SetLocal(f, v.bucket)
 	}
 	if !v.limited && !v.shadow {
-		s.ok.Inc()
+		s.okCount.Inc()
 		return filter.Continue
 	}
-	s.limited.Inc()
+	s.limitedCount.Inc()
 	if !v.limited {
-		s.shadowed.Inc()
+		s.shadowCount.Inc()
 		return filter.Continue
 	}
-	if !s.enforced.HitsBy(f.draw) {
-		s.request.Apply(x.Request, x.Record)
+	if !s.enforced.SampleWith(f.randN) {
+		s.unenforcedHeaders.Apply(x.Request, x.Record)
 		return filter.Continue
 	}
-	s.stopped.Inc()
+	s.enforcedCount.Inc()
 	return x.Reply(filter.Reply{
-		Status: s.status, GRPC: s.grpc, Body: "local_rate_limited", Details: "local_rate_limited", Flag: telemetry.FlagRateLimited,
-		Headers: s.headers(x, v.bucket, now), Cause: failures.RateLimited,
+		Status: s.status, GRPCStatus: s.grpcStatus, Body: "local_rate_limited", Details: "local_rate_limited", Flag: telemetry.FlagRateLimited,
+		Headers: s.replyHeaders(x, v.bucket, now), Cause: failures.RateLimited,
 	})
 }
 
 // describe returns the request's descriptors. Without limits by descriptor nobody looks at them.
-func (s *settings) describe(x *filter.Exchange) (list []route.Descriptor) {
-	if len(s.plan.limits) == 0 {
+func (s *settings) descriptors(x *filter.Exchange) (list []route.Descriptor) {
+	if len(s.limitConfig.limits) == 0 {
 		return nil
 	}
-	if len(s.limits) > 0 {
-		for i := range s.limits {
-			if !s.limits[i].OnStreamDone {
-				list = s.limits[i].Describe(list, x)
+	if len(s.rateLimits) > 0 {
+		for i := range s.rateLimits {
+			if !s.rateLimits[i].OnStreamDone {
+				list = s.rateLimits[i].AppendDescriptor(list, x)
 			}
 		}
 		return list
 	}
 	r, _ := x.Route()
-	of, _ := r.(*route.Route)
-	own, host := of.RateLimits(s.hostLimits)
-	for _, limits := range [2][]route.RateLimit{own, host} {
+	matched, _ := r.(*route.Route)
+	routeLimits, host := matched.RateLimits(s.hostLimits)
+	for _, limits := range [2][]route.RateLimit{routeLimits, host} {
 		for i := range limits {
 			if l := &limits[i]; l.Stage == s.stage && l.DisableKey == "" {
-				list = l.Describe(list, x)
+				list = l.AppendDescriptor(list, x)
 			}
 		}
 	}
@@ -255,13 +257,13 @@ func (s *settings) describe(x *filter.Exchange) (list []route.Descriptor) {
 }
 
 // headers are those of the answer to a request that is limited.
-func (s *settings) headers(x *filter.Exchange, b *bucket, now time.Duration) []string {
-	list := s.answer.List(x.Record)
-	if !s.retryAfter || s.status != http.StatusTooManyRequests || b == nil {
+func (s *settings) replyHeaders(x *filter.Exchange, b *bucket, now time.Duration) []string {
+	list := s.responseHeaders.HeaderPairs(x.Record)
+	if !s.sendRetryAfter || s.status != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	_, seconds := b.look(now)
-	return callout.RetryAfter(list, max(seconds, 1))
+	_, seconds := b.peek(now)
+	return callout.AppendRetryAfter(list, max(seconds, 1))
 }
 
 // Response tells the client of its limit.
@@ -270,9 +272,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	left, seconds := b.look(f.now())
+	remaining, seconds := b.peek(f.now())
 	h := &x.Response.Fields
-	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.max), 10))
-	h.Append("x-ratelimit-remaining", strconv.FormatUint(left, 10))
+	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.maxTokens), 10))
+	h.Append("x-ratelimit-remaining", strconv.FormatUint(remaining, 10))
 	h.Append("x-ratelimit-reset", strconv.FormatInt(seconds, 10))
 }

@@ -18,45 +18,45 @@ import (
 // Configured by: envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit. Refuses: nothing that Envoy takes.
 // Writes: details local_ratelimit_close_over_limit; counter local_rate_limit.<stat_prefix>.rate_limited.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
-	shared := &filter.Shared[string, bucket]{} // by share_key and token_bucket
-	return filter.Of(func(name filter.Named, c *networkv3.LocalRateLimit) (filter.Network, error) {
-		s, err := newSize(c.GetTokenBucket())
+	shared := &filter.WeakCache[string, bucket]{} // by share_key and token_bucket
+	return filter.NewCompiler(func(name filter.Named, c *networkv3.LocalRateLimit) (filter.Network, error) {
+		s, err := newBucketConfig(c.GetTokenBucket())
 		if err != nil {
 			return nil, err
 		}
-		return &connections{
-			Named: name, bucket: bucketOf(shared, c.GetShareKey(), s), off: !callout.Enabled(c.GetRuntimeEnabled()),
+		return &networkFilter{
+			Named: name, bucket: bucketForShareKey(shared, c.GetShareKey(), s), disabled: !callout.IsEnabled(c.GetRuntimeEnabled()),
 			limited: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
 	})
 }
 
 // bucketOf returns the bucket that filters with the same share_key have in common.
-func bucketOf(shared *filter.Shared[string, bucket], key string, z size) *bucket {
-	create := func() (*bucket, error) { return newBucket(z, now()), nil }
+func bucketForShareKey(shared *filter.WeakCache[string, bucket], key string, z bucketConfig) *bucket {
+	create := func() (*bucket, error) { return newBucket(z, monotonicNow()), nil }
 	if key == "" {
 		b, _ := create()
 		return b
 	}
-	b, _ := shared.Get(fmt.Sprint(key, "\x00", z), create)
+	b, _ := shared.GetOrCreate(fmt.Sprint(key, "\x00", z), create)
 	return b
 }
 
-var started = time.Now()
+var processStart = time.Now()
 
-func now() time.Duration { return time.Since(started) }
+func monotonicNow() time.Duration { return time.Since(processStart) }
 
-type connections struct {
+type networkFilter struct {
 	filter.Named
-	bucket  *bucket
-	off     bool
-	limited *metrics.Counter
+	bucket   *bucket
+	disabled bool
+	limited  *metrics.Counter
 }
 
-func (f *connections) Connect(c *filter.Conn) *filter.Denial {
-	if f.off || !c.First(f) || f.bucket.take(1, now()) {
+func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
+	if f.disabled || !c.CountOnce(f) || f.bucket.take(1, monotonicNow()) {
 		return nil
 	}
 	f.limited.Inc()
-	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "the connection rate exceeds the limit of filter " + f.Name()}
+	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Reason: "the connection rate exceeds the limit of filter " + f.Name()}
 }

@@ -7,35 +7,35 @@ import (
 )
 
 // buffer is a body or one of its chunks.
-type buffer struct {
-	call    *call
+type bodyBuffer struct {
+	call    *scriptCall
 	bytes   []byte // belongs to the exchange until changed is set
 	changed bool
 	expired bool // the chunk has been sent on
 }
 
 // wholeBody implements handle:body(alwaysWrap).
-func wholeBody(t *vm.Thread) int {
+func readWholeBody(t *vm.Thread) int {
 	c := callOf(t)
 	c.checkUnsent(t, "call body()")
 	if c.body == nil {
 		var bytes []byte
 		var action filter.Action
-		t.Wait(func() { bytes, action = callout.WholeBody(c.x, "a Lua script") })
+		t.Wait(func() { bytes, action = callout.ReadWholeBody(c.x, "a Lua script") })
 		if action != filter.Continue {
-			c.end(action)
+			c.abortWith(action)
 		}
-		t.Grant(stepsPerByte * len(bytes))
-		c.body = &buffer{call: c, bytes: bytes}
+		t.GrantSteps(stepsPerByte * len(bytes))
+		c.body = &bodyBuffer{call: c, bytes: bytes}
 	}
 	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
 		return 0
 	}
-	return c.push(t, bufferClass, c.body)
+	return c.pushObject(t, bufferClass, c.body)
 }
 
-func bufferOf(t *vm.Thread) *buffer {
-	b := receiver[*buffer](t)
+func bufferOf(t *vm.Thread) *bodyBuffer {
+	b := receiverData[*bodyBuffer](t)
 	if b.call.checkScope(t); b.expired {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -55,7 +55,7 @@ func bufferMethods() vm.Library {
 		"setBytes": func(t *vm.Thread) int {
 			b, text := bufferOf(t), t.CheckString(2)
 			t.SpendBytes(len(text))
-			b.call.keep(t, len(text)-b.owned())
+			b.call.chargeMemory(t, len(text)-b.ownedBytes())
 			b.bytes, b.changed = []byte(text), true
 			return t.Return(vm.Int(len(text)))
 		},
@@ -63,7 +63,7 @@ func bufferMethods() vm.Library {
 }
 
 // owned returns the size of the bytes that the script has set.
-func (b *buffer) owned() int {
+func (b *bodyBuffer) ownedBytes() int {
 	if b.changed {
 		return len(b.bytes)
 	}

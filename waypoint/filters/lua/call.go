@@ -18,44 +18,44 @@ import (
 )
 
 // call is one run of envoy_on_request or envoy_on_response.
-type call struct {
-	f       *httpFilter
-	x       *filter.Exchange
-	head    *message.Head
-	context *structpb.Struct // for filterContext
-	state   *state
-	task    *vm.Thread
+type scriptCall struct {
+	f             *httpFilter
+	x             *filter.Exchange
+	head          *message.Head
+	filterContext *structpb.Struct // for filterContext
+	state         *scriptState
+	task          *vm.Thread
 
-	response       bool
+	isResponse     bool
 	headersChanged bool
 	action         filter.Action // set together with errEnded
-	body           *buffer       // nil until the script calls body
-	stream         *stream       // nil until the script waits for chunks or trailers
+	body           *bodyBuffer   // nil until the script calls body
+	stream         *bodyStream   // nil until the script waits for chunks or trailers
 	// pending is set once the headers have been sent on. From then on, x and head
 	// are copies.
 	pending *pendingChanges
 
 	// kept is how many bytes the script has added to the request, and sizes is
 	// the part of that for each metadata or filter state key.
-	kept  int
-	sizes map[changeKey]int
+	keptBytes  int
+	entrySizes map[changeKey]int
 
 	// Nearly every script uses these two objects, so they share the call's
 	// allocation.
 	handle, headers vm.Userdata
-	fields          fields
+	headerView      headerView
 }
 
-const callSize = int(unsafe.Sizeof(call{}))
+const callSize = int(unsafe.Sizeof(scriptCall{}))
 
 // errEnded aborts a script whose request has ended: it has a reply, or the
 // client has disconnected.
-var errEnded = errors.New("the request has ended")
+var errRequestEnded = errors.New("the request has ended")
 
 // end aborts the script and makes the filter return a.
-func (c *call) end(a filter.Action) {
+func (c *scriptCall) abortWith(a filter.Action) {
 	c.action = a
-	vm.Abort(errEnded)
+	vm.Abort(errRequestEnded)
 }
 
 // abortf fails the request because the script did something that Envoy permits
@@ -63,50 +63,50 @@ func (c *call) end(a filter.Action) {
 func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
 
 // run runs the script until it returns or waits for a part of the body.
-func (c *call) run(p *program) filter.Action {
+func (c *scriptCall) run(p *program) filter.Action {
 	x := c.x
 	c.f.executions.Inc()
-	s, err := p.acquire(x.Conn)
+	s, err := p.acquireState(x.Conn)
 	if err != nil {
-		return x.Reply(c.f.failure(err))
+		return x.Reply(c.f.failureReply(err))
 	}
 	c.state, c.task = s, s.startTask(c)
-	waiting, err := c.resume(p.steps, c.pushHandler)
+	waiting, err := c.resume(p.stepLimit, c.pushHandler)
 	if !waiting {
 		c.closeTask(err)
 	}
 	s.Unlock()
 
-	action := c.settle(err, waiting)
+	action := c.applyResult(err, waiting)
 	if waiting {
 		c.startStream()
 	} else {
-		c.forget()
+		c.clearRefs()
 	}
 	return action
 }
 
 // closeTask closes the task, which ended with err. The request does not fail if
 // the state is reset, because its script has already run.
-func (c *call) closeTask(err error) {
+func (c *scriptCall) closeTask(err error) {
 	if err := c.state.closeTask(c.task, err); err != nil {
 		c.f.errors.Inc()
-		c.f.o.Log.Warn("resetting the global variables of a Lua script", "filter", c.f.Name(), "err", err)
+		c.f.deps.Log.Warn("resetting the global variables of a Lua script", "filter", c.f.Name(), "err", err)
 	}
 }
 
-func (c *call) pushHandler(t *vm.Thread) {
+func (c *scriptCall) pushHandler(t *vm.Thread) {
 	handler := c.state.onRequest
-	if c.response {
+	if c.isResponse {
 		handler = c.state.onResponse
 	}
-	t.Keep(callSize)
-	c.handle = vm.Userdata{Data: c, Meta: c.state.class(handleClass), Size: callSize}
+	t.ChargeRetained(callSize)
+	c.handle = vm.Userdata{Data: c, Meta: c.state.metatableFor(handleClass), Size: callSize}
 	t.Return(handler, c.handle.Value())
 }
 
 // resume continues the script and reports whether it now waits for the body.
-func (c *call) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
+func (c *scriptCall) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
 	yielded, err := c.task.Resume(steps, push)
 	if yielded && (c.stream == nil || c.stream.awaits == awaitsNothing) {
 		return false, errUnexpectedYield
@@ -116,19 +116,19 @@ func (c *call) resume(steps int, push func(*vm.Thread)) (waiting bool, err error
 
 // smallChange is how many bytes a script may add to a request without a
 // reservation. A request's fixed cost covers that much.
-const smallChange = 4 << 10
+const unreservedBytes = 4 << 10
 
 // settle applies the outcome of the script to the request.
-func (c *call) settle(err error, waiting bool) filter.Action {
-	ended := errors.Is(err, errEnded)
+func (c *scriptCall) applyResult(err error, waiting bool) filter.Action {
+	ended := errors.Is(err, errRequestEnded)
 	if err != nil && !ended {
 		if reply := c.f.handleError(err); reply != nil {
 			return c.x.Reply(*reply)
 		}
 	}
 	// While the script waits, its task accounts for this memory.
-	if c.kept > smallChange && !waiting && !c.x.Hold(c.kept) {
-		return c.x.Reply(c.f.failure(vm.ErrMemory))
+	if c.keptBytes > unreservedBytes && !waiting && !c.x.Hold(c.keptBytes) {
+		return c.x.Reply(c.f.failureReply(vm.ErrMemoryLimit))
 	}
 	if ended {
 		return c.action
@@ -137,7 +137,7 @@ func (c *call) settle(err error, waiting bool) filter.Action {
 		c.x.SetBody(b.bytes)
 		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
-	if c.headersChanged && !c.response && c.f.clearRoute {
+	if c.headersChanged && !c.isResponse && c.f.clearRoute {
 		c.x.ClearRoute()
 	}
 	return filter.Continue
@@ -145,25 +145,25 @@ func (c *call) settle(err error, waiting bool) filter.Action {
 
 // forget drops the references to the request. A script may keep the call alive
 // by storing one of its objects in a global variable.
-func (c *call) forget() {
+func (c *scriptCall) clearRefs() {
 	if c.body != nil {
 		c.body.bytes = nil
 	}
-	c.f, c.x, c.head, c.context, c.task = nil, nil, nil, nil, nil
-	c.stream, c.pending, c.sizes = nil, nil, nil
+	c.f, c.x, c.head, c.filterContext, c.task = nil, nil, nil, nil, nil
+	c.stream, c.pending, c.entrySizes = nil, nil, nil
 }
 
 // keep accounts for n bytes that the script adds to the request.
-func (c *call) keep(t *vm.Thread, n int) {
-	t.Keep(n)
-	c.kept += n
+func (c *scriptCall) chargeMemory(t *vm.Thread, n int) {
+	t.ChargeRetained(n)
+	c.keptBytes += n
 }
 
 // handleError counts and logs a script's error. It returns the reply if the
 // request must fail, and nil if it continues.
 func (f *httpFilter) handleError(err error) *filter.Reply {
 	if e, ok := errors.AsType[*vm.Error](err); ok && (e.Aborted != nil || e.Unsupported) {
-		return new(f.failure(err))
+		return new(f.failureReply(err))
 	}
 	f.errors.Inc()
 	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
@@ -171,22 +171,22 @@ func (f *httpFilter) handleError(err error) *filter.Reply {
 }
 
 // failure counts and logs an error that fails the request, and returns the reply.
-func (f *httpFilter) failure(err error) filter.Reply {
+func (f *httpFilter) failureReply(err error) filter.Reply {
 	f.errors.Inc()
 	f.warn("a Lua script was aborted; the request fails", "err", err)
-	why := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
-	if errors.Is(err, vm.ErrMemory) {
-		return callout.NoMemory(why)
+	reason := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
+	if errors.Is(err, vm.ErrMemoryLimit) {
+		return callout.NoMemoryReply(reason)
 	}
 	return filter.Reply{
 		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
-		Cause: failures.FilterFailed, Why: why,
+		Cause: failures.FilterFailed, Reason: reason,
 	}
 }
 
 // checkScope raises Envoy's error unless c is the call that t is running. The
 // objects of a call are invalid in every other one.
-func (c *call) checkScope(t *vm.Thread) *call {
+func (c *scriptCall) checkScope(t *vm.Thread) *scriptCall {
 	if t.Host() != c {
 		t.Errorf("object used outside of proper scope")
 	}
@@ -194,7 +194,7 @@ func (c *call) checkScope(t *vm.Thread) *call {
 }
 
 // checkUnsent raises an error if the headers have already been sent on.
-func (c *call) checkUnsent(t *vm.Thread, action string) {
+func (c *scriptCall) checkUnsent(t *vm.Thread, action string) {
 	if c.pending != nil {
 		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
@@ -204,24 +204,24 @@ func (c *call) checkUnsent(t *vm.Thread, action string) {
 func respond(t *vm.Thread) int {
 	c := callOf(t)
 	c.checkUnsent(t, "call respond()")
-	if c.response {
+	if c.isResponse {
 		t.Errorf("respond not currently supported in the response path")
 	}
 	r := filter.Reply{
-		Details: "lua_response", Cause: failures.ConfiguredAnswer, Why: "a Lua script sent the response",
+		Details: "lua_response", Cause: failures.ConfiguredAnswer, Reason: "a Lua script sent the response",
 		Body: t.OptString(3, ""),
 	}
 	size := 2*len(r.Body) + eachHeader(t, t.CheckTable(2), func(name, value string) {
 		if name == ":status" {
 			r.Status, _ = strconv.Atoi(value) // 0 is rejected below.
 		} else {
-			r.Headers = callout.AppendLine(r.Headers, name, value)
+			r.Headers = callout.AppendHeader(r.Headers, name, value)
 		}
 	})
 	if r.Status < 200 || r.Status > 599 {
 		t.Errorf(":status must be between 200-599")
 	}
-	c.keep(t, size)
-	c.end(c.x.Reply(r))
+	c.chargeMemory(t, size)
+	c.abortWith(c.x.Reply(r))
 	return 0
 }

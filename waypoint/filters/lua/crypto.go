@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
 )
 
-var hashes = map[string]crypto.Hash{
+var hashesByName = map[string]crypto.Hash{
 	"sha1": crypto.SHA1, "sha224": crypto.SHA224, "sha256": crypto.SHA256,
 	"sha384": crypto.SHA384, "sha512": crypto.SHA512,
 }
@@ -34,12 +34,12 @@ type publicKey struct {
 func importPublicKey(t *vm.Thread) int {
 	imported := &publicKey{}
 	if der := bytesArg(t, 2); len(der) <= maxKeyBytes {
-		t.Spend(5000)
+		t.SpendSteps(5000)
 		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
 			imported.key, imported.size = key, len(der)
 		}
 	}
-	return t.Return(t.NewUserdata(imported, callOf(t).state.class(keyClass), 256+imported.size).Value())
+	return t.Return(t.NewUserdata(imported, callOf(t).state.metatableFor(keyClass), 256+imported.size).Value())
 }
 
 // keyMethods returns get, whose result is the key argument of verifySignature.
@@ -53,8 +53,8 @@ func bytesArg(t *vm.Thread, i int) []byte {
 	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
 	}
-	t.Spend(len(s) / 2)
-	t.Scratch(len(s))
+	t.SpendSteps(len(s) / 2)
+	t.ChargeScratch(len(s))
 	return []byte(s)
 }
 
@@ -70,7 +70,7 @@ func verifySignature(t *vm.Thread) int {
 	if !ok {
 		key = &publicKey{}
 	}
-	t.Spend(50_000 + key.size*key.size/4)
+	t.SpendSteps(50_000 + key.size*key.size/4)
 	if problem := key.verify(t.CheckString(2), bytesArg(t, 4), bytesArg(t, 6)); problem != "" {
 		return t.Return(vm.Bool(false), t.String(problem))
 	}
@@ -79,7 +79,7 @@ func verifySignature(t *vm.Thread) int {
 
 // verify returns "" if the signature is valid, and otherwise Envoy's message.
 func (k *publicKey) verify(hashName string, signature, data []byte) string {
-	hash, known := hashes[strings.ToLower(hashName)]
+	hash, known := hashesByName[strings.ToLower(hashName)]
 	if !known {
 		return hashName + " is not supported."
 	}

@@ -14,36 +14,36 @@ import (
 // detached is the filter.Life of a script that runs while a body streams. That
 // may happen on another goroutine than the request's, so the script gets a copy
 // of the exchange, which has only the route and the trace headers.
-type detached struct {
-	filter.Life
-	route   any
-	cluster string
-	trace   header.Fields
+type detachedCallbacks struct {
+	filter.Callbacks
+	route        any
+	cluster      string
+	traceHeaders header.Fields
 }
 
-func (d *detached) Route() (any, string) { return d.route, d.cluster }
-func (*detached) ClearRoute()            {}
-func (*detached) OnGone(func()) bool     { return true }
+func (d *detachedCallbacks) Route() (any, string) { return d.route, d.cluster }
+func (*detachedCallbacks) ClearRoute()            {}
+func (*detachedCallbacks) OnAbort(func()) bool    { return true }
 
-func (d *detached) Trace(request *message.Head) {
-	for name, value := range d.trace.Lines {
+func (d *detachedCallbacks) InjectTrace(request *message.Head) {
+	for name, value := range d.traceHeaders.Lines {
 		request.Fields.SetName(name, value)
 	}
 }
 
 // detach replaces the call's exchange and headers with copies.
-func (c *call) detach() {
-	x, d, traced := c.x, &detached{}, &message.Head{}
+func (c *scriptCall) detach() {
+	x, d, traced := c.x, &detachedCallbacks{}, &message.Head{}
 	d.route, d.cluster = x.Route()
-	x.Trace(traced)
-	d.trace = traced.Fields
+	x.InjectTrace(traced)
+	d.traceHeaders = traced.Fields
 
-	own := &filter.Exchange{
-		Life: d, Conn: x.Conn, Request: &message.Head{}, Record: new(*x.Record), State: x.State.Clone(),
+	clone := &filter.Exchange{
+		Callbacks: d, Conn: x.Conn, Request: &message.Head{}, Record: new(*x.Record), State: x.State.Clone(),
 	}
-	own.Request.CopyFrom(x.Request)
+	clone.Request.CopyFrom(x.Request)
 	x.Metadata.Namespaces(func(name string, s *structpb.Struct) bool {
-		own.Metadata.Merge(name, s)
+		clone.Metadata.Merge(name, s)
 		return true
 	})
 	head := &message.Head{}
@@ -54,7 +54,7 @@ func (c *call) detach() {
 		c.pending = &pendingChanges{changes: map[changeKey]func(*filter.Exchange){}}
 		x.SetLocal(c.f, c.pending)
 	}
-	c.x, c.head = own, head
+	c.x, c.head = clone, head
 }
 
 // changeKey identifies an entry of the dynamic metadata or of the filter state.
@@ -71,15 +71,15 @@ type pendingChanges struct {
 }
 
 // change sets an entry whose value uses size bytes, by calling apply.
-func (c *call) change(t *vm.Thread, key changeKey, size int, apply func(*filter.Exchange)) {
+func (c *scriptCall) setEntry(t *vm.Thread, key changeKey, size int, apply func(*filter.Exchange)) {
 	const overhead = 256
 	size += len(key.namespace) + len(key.key) + overhead
-	t.Spend(50 + len(c.sizes) + size/32)
-	c.keep(t, size-c.sizes[key])
-	if c.sizes == nil {
-		c.sizes = map[changeKey]int{}
+	t.SpendSteps(50 + len(c.entrySizes) + size/32)
+	c.chargeMemory(t, size-c.entrySizes[key])
+	if c.entrySizes == nil {
+		c.entrySizes = map[changeKey]int{}
 	}
-	c.sizes[key] = size
+	c.entrySizes[key] = size
 	apply(c.x)
 	if p := c.pending; p != nil {
 		p.mu.Lock()

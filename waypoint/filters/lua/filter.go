@@ -43,46 +43,46 @@ import (
 )
 
 // HTTP returns the compiler of the filter.
-func HTTP(parts deps.Parts) filter.Compiler[filter.HTTP] {
+func HTTP(parts deps.Deps) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	scripts := &scriptCache{o: o}
+	scripts := &scriptCache{deps: o}
 	stats := newScriptStats(o.Stats)
-	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
+	out := filter.NewCompiler(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			Named: name, o: o, stats: stats, named: map[string]*program{},
-			context: c.GetFilterContext(), clearRoute: xdsvalue.Or(c.GetClearRouteCache(), true),
+			Named: name, deps: o, stats: stats, namedPrograms: map[string]*program{},
+			filterContext: c.GetFilterContext(), clearRoute: xdsvalue.Or(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compile(c, scripts)
 	})
-	return filter.WithRoutes(out, func(c *luav3.LuaPerRoute) (any, error) {
+	return filter.WithPerRoute(out, func(c *luav3.LuaPerRoute) (any, error) {
 		code, err := scripts.get("", c.GetSourceCode())
-		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
+		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), program: code, filterContext: c.GetFilterContext()}, err
 	})
 }
 
 // perRoute is the filter's configuration on a route.
 type perRoute struct {
-	disabled bool
-	name     string // a key of the filter's source_codes
-	code     *program
-	context  *structpb.Struct
+	disabled      bool
+	name          string // a key of the filter's source_codes
+	program       *program
+	filterContext *structpb.Struct
 }
 
 // Notes lists the unsupported features that the route's script uses.
 func (r *perRoute) Notes() []string {
-	if r.code == nil {
+	if r.program == nil {
 		return nil
 	}
-	return r.code.notes
+	return r.program.notes
 }
 
 // scriptCache shares a program between filters with the same name and source
 // text, so that its globals survive a configuration push. Two extensions with
 // the same text have different names, and so have separate globals.
 type scriptCache struct {
-	o        *deps.Parts
-	programs filter.Shared[scriptKey, program]
+	deps     *deps.Deps
+	programs filter.WeakCache[scriptKey, program]
 }
 
 // scriptKey identifies a program. filter is "" for the script of a route.
@@ -93,21 +93,21 @@ func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
 	if d == nil {
 		return nil, nil
 	}
-	text, err := callout.Inline(d)
+	text, err := callout.InlineData(d)
 	if err != nil {
 		return nil, err
 	}
 	source := string(text)
-	return c.programs.Get(scriptKey{name, source}, func() (*program, error) { return newProgram(source, c.o) })
+	return c.programs.GetOrCreate(scriptKey{name, source}, func() (*program, error) { return newProgram(source, c.deps) })
 }
 
 type httpFilter struct {
 	filter.Named
-	o                  *deps.Parts
+	deps               *deps.Deps
 	stats              *scriptStats
-	code               *program // nil if only routes have a script
-	named              map[string]*program
-	context            *structpb.Struct
+	defaultProgram     *program // nil if only routes have a script
+	namedPrograms      map[string]*program
+	filterContext      *structpb.Struct
 	clearRoute         bool
 	executions, errors *metrics.Counter
 
@@ -123,11 +123,11 @@ func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 		}
 		source = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
 	}
-	if f.code, err = scripts.get(f.Name(), source); err != nil {
+	if f.defaultProgram, err = scripts.get(f.Name(), source); err != nil {
 		return err
 	}
 	for name, d := range c.GetSourceCodes() {
-		if f.named[name], err = scripts.get(f.Name(), d); err != nil {
+		if f.namedPrograms[name], err = scripts.get(f.Name(), d); err != nil {
 			return fmt.Errorf("source_codes[%q]: %w", name, err)
 		}
 	}
@@ -136,10 +136,10 @@ func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
 
 // Notes lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) Notes() (notes []string) {
-	if f.code != nil {
-		notes = append(notes, f.code.notes...)
+	if f.defaultProgram != nil {
+		notes = append(notes, f.defaultProgram.notes...)
 	}
-	for _, c := range f.named {
+	for _, c := range f.namedPrograms {
 		notes = append(notes, c.notes...)
 	}
 	return notes
@@ -150,33 +150,33 @@ func (f *httpFilter) Notes() (notes []string) {
 func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
 	case !ok:
-		return f.code, f.context
+		return f.defaultProgram, f.filterContext
 	case r.disabled:
 		return nil, nil
 	case r.name != "":
-		return f.named[r.name], cmp.Or(r.context, f.context)
+		return f.namedPrograms[r.name], cmp.Or(r.filterContext, f.filterContext)
 	default:
-		return cmp.Or(r.code, f.code), cmp.Or(r.context, f.context)
+		return cmp.Or(r.program, f.defaultProgram), cmp.Or(r.filterContext, f.filterContext)
 	}
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	code, context := f.programFor(x)
-	if code == nil || !code.onRequest {
+	if code == nil || !code.hasOnRequest {
 		return filter.Continue
 	}
-	return (&call{f: f, x: x, context: context, head: x.Request}).run(code)
+	return (&scriptCall{f: f, x: x, filterContext: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.applyPending(x)
-	if code, context := f.programFor(x); code != nil && code.onResponse {
-		(&call{f: f, x: x, context: context, head: x.Response, response: true}).run(code)
+	if code, context := f.programFor(x); code != nil && code.hasOnResponse {
+		(&scriptCall{f: f, x: x, filterContext: context, head: x.Response, isResponse: true}).run(code)
 	}
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
+func (f *httpFilter) OnLocalReply(x *filter.Exchange) { f.Response(x) }
 
 func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
 
@@ -185,14 +185,14 @@ func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
 func (f *httpFilter) warn(text, key string, value any) {
 	now := time.Now().Unix()
 	if last := f.lastWarning.Load(); last != now && f.lastWarning.CompareAndSwap(last, now) {
-		f.o.Log.Warn(text, "filter", f.Name(), key, value)
+		f.deps.Log.Warn(text, "filter", f.Name(), key, value)
 	}
 }
 
 // luaName is the namespace in which Envoy looks for route metadata if there is
 // none under the filter's own name.
-const luaName = "envoy.filters.http.lua"
+const canonicalFilterName = "envoy.filters.http.lua"
 
 func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {
-	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[luaName])
+	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[canonicalFilterName])
 }

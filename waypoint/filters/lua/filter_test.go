@@ -21,26 +21,26 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func text(s string) *corev3.DataSource {
+func inlineSource(s string) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
 }
 
 // build compiles a filter and returns it with its log.
-func build(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
+func buildFilter(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
-	o := deps.Parts{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
-	return filtertest.Build(t, HTTP(o), luaName, config).(*httpFilter), log
+	o := deps.Deps{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
+	return filtertest.MustCompile(t, HTTP(o), canonicalFilterName, config).(*httpFilter), log
 }
 
-func script(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: text(s)} }
+func scriptConfig(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: inlineSource(s)} }
 
 // got defines a Lua function that reports values in the header x-got.
-const got = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
+const gotHelper = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
 
 // The handle's methods behave as Envoy documents them.
-func TestRequest(t *testing.T) {
-	for _, c := range []struct{ what, script, want string }{
+func TestRequestHandleMethods(t *testing.T) {
+	for _, c := range []struct{ name, script, want string }{
 		{"a header", `got(h, h:headers():get("X-A"))`, "1,2"},
 		{"a missing one", `got(h, (h:headers():get("x-b")))`, "nil"},
 		{"one of several lines", `local x = h:headers(); got(h, x:getAtIndex("x-a", 1), x:getAtIndex("x-a", 2), x:getNumValues("x-a"), x:getNumValues("x-b"))`, "2 nil 2 0"},
@@ -61,13 +61,13 @@ func TestRequest(t *testing.T) {
 		{"filter state", `local s = h:streamInfo():filterState(); s:set("k", "envoy.string", "v"); got(h, s:get("k"))`, "v"},
 		{"a replaced path", `h:headers():replace(":path", "/new"); got(h, h:headers():get(":path"))`, "/new"},
 	} {
-		t.Run(c.what, func(t *testing.T) {
-			config := script(got + "function envoy_on_request(h) " + c.script + " end")
-			config.FilterContext = filtertest.Parse(t, &luav3.Lua{}, `{"filter_context": {"tier": "gold"}}`).GetFilterContext()
-			f, log := build(t, config)
+		t.Run(c.name, func(t *testing.T) {
+			config := scriptConfig(gotHelper + "function envoy_on_request(h) " + c.script + " end")
+			config.FilterContext = filtertest.ParseJSON(t, &luav3.Lua{}, `{"filter_context": {"tier": "gold"}}`).GetFilterContext()
+			f, log := buildFilter(t, config)
 			for range 2 { // The second request reuses the state.
 				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
-				filtertest.LifeOf(x).Body = []byte("hello")
+				filtertest.CallbacksOf(x).Body = []byte("hello")
 				if action := f.Request(x); action != filter.Continue {
 					t.Errorf("action %v", action)
 				}
@@ -79,8 +79,8 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-func TestRespond(t *testing.T) {
-	f, log := build(t, script(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
+func TestRespondSendsLocalReply(t *testing.T) {
+	f, log := buildFilter(t, scriptConfig(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
 	x := filtertest.New("GET", "/")
 	action := f.Request(x)
 	r := x.TakeReply()
@@ -92,7 +92,7 @@ func TestRespond(t *testing.T) {
 // respond ends the script even inside pcall. The globals survive that and
 // garbage collections.
 func TestGlobalsPersist(t *testing.T) {
-	f, log := build(t, script(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
+	f, log := buildFilter(t, scriptConfig(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
 	for i := 1; i <= 3; i++ {
 		x := filtertest.New("GET", "/")
 		if f.Request(x) != filter.Stop || log.Len() > 0 {
@@ -107,8 +107,8 @@ func TestGlobalsPersist(t *testing.T) {
 }
 
 // The status behaves like the other pseudo-headers.
-func TestStatusByIndex(t *testing.T) {
-	f, _ := build(t, script(got+`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
+func TestStatusHeaderByIndex(t *testing.T) {
+	f, _ := buildFilter(t, scriptConfig(gotHelper+`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 404}
 	f.Response(x)
@@ -119,16 +119,16 @@ func TestStatusByIndex(t *testing.T) {
 
 // Metadata that a script sets while the body streams reaches the access log.
 func TestMetadataFromStreamingBody(t *testing.T) {
-	f, log := build(t, script(`
+	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_request(h)
 			local all = ""
 			assert(pcall(function() for chunk in h:bodyChunks() do all = all .. chunk:getBytes(0, chunk:length()) end end))
 			h:streamInfo():dynamicMetadata():set("audit", "body", h:headers():get(":path") .. all)
 		end`))
 	x := filtertest.New("POST", "/")
-	filtertest.LifeOf(x).Body = []byte{}
+	filtertest.CallbacksOf(x).Body = []byte{}
 	f.Request(x)
-	if _, err := filtertest.Pass(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
+	if _, err := filtertest.RunBodyFilters(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
 		t.Errorf("%v, or the request is changed from its body's goroutine", err)
 	}
 	f.Finish(x)
@@ -137,8 +137,8 @@ func TestMetadataFromStreamingBody(t *testing.T) {
 	}
 }
 
-func TestResponse(t *testing.T) {
-	f, log := build(t, script(`
+func TestScriptModifiesResponse(t *testing.T) {
+	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)
 			if h:headers():get(":status") == "404" then h:headers():replace(":status", "410") end
 			h:headers():remove("server")
@@ -148,9 +148,9 @@ func TestResponse(t *testing.T) {
 	x.Response = &message.Head{Status: 404}
 	x.Response.Fields.Append("server", "a")
 	x.Response.Fields.Append("content-length", "9")
-	filtertest.LifeOf(x).Body = []byte("not found")
+	filtertest.CallbacksOf(x).Body = []byte("not found")
 	f.Response(x)
-	body := string(filtertest.LifeOf(x).Set)
+	body := string(filtertest.CallbacksOf(x).ReplacedBody)
 	length, _ := x.Response.Get("content-length")
 	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" || length != "4" || log.Len() > 0 {
 		t.Errorf("%+v, %q, %s", x.Response, body, log)
@@ -159,7 +159,7 @@ func TestResponse(t *testing.T) {
 
 // A script can change each chunk, and the last one even after the loop.
 func TestBodyChunks(t *testing.T) {
-	f, log := build(t, script(`
+	f, log := buildFilter(t, scriptConfig(`
 		function envoy_on_response(h)
 			local n, last = 0, nil
 			for chunk in h:bodyChunks() do
@@ -173,9 +173,9 @@ func TestBodyChunks(t *testing.T) {
 	x := filtertest.New("GET", "/")
 	x.Response = &message.Head{Status: 200}
 	x.Response.Fields.Append("content-length", "6")
-	filtertest.LifeOf(x).Body = []byte{}
+	filtertest.CallbacksOf(x).Body = []byte{}
 	f.Response(x)
-	body, err := filtertest.Pass(x, nil, "ab", "cd", "ef")
+	body, err := filtertest.RunBodyFilters(x, nil, "ab", "cd", "ef")
 	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil || !strings.Contains(log.String(), `"script log: nil"`) {
 		t.Errorf("%q, %v, %s", body, err, log)
 	}
@@ -196,7 +196,7 @@ func TestScriptErrorsContinue(t *testing.T) {
 		`assert(loadstring("\27Lua"))`:                      "unexpected symbol",
 		`assert(not pcall(require, "ffi")) error("caught")`: "caught",
 	} {
-		f, log := build(t, script("function envoy_on_request(h) "+source+" end"))
+		f, log := buildFilter(t, scriptConfig("function envoy_on_request(h) "+source+" end"))
 		if action := f.Request(filtertest.New("GET", "/")); action != filter.Continue || f.errors.Value() != 1 {
 			t.Errorf("%s: action %v, %d errors", source, action, f.errors.Value())
 		}
@@ -207,33 +207,33 @@ func TestScriptErrorsContinue(t *testing.T) {
 }
 
 // Invalid scripts are rejected, and unsupported features are reported.
-func TestCompile(t *testing.T) {
+func TestCompileRejectsInvalidScripts(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
-		if _, err := HTTP(deps.Parts{Stats: metrics.NewStats()}).New("lua", script(s)); err == nil {
+		if _, err := HTTP(deps.Deps{Stats: metrics.NewStats()}).New("lua", scriptConfig(s)); err == nil {
 			t.Errorf("%q was accepted", s)
 		}
 	}
-	f, _ := build(t, script("function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
+	f, _ := buildFilter(t, scriptConfig("function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
 	if notes := fmt.Sprint(f.Notes()); !strings.Contains(notes, "line 2: io.open is not supported") || !strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
 		t.Errorf("notes %s", notes)
 	}
 }
 
-func TestRoutes(t *testing.T) {
-	config := script("function envoy_on_request(h) h:headers():add('x-by', 'filter') end")
-	config.SourceCodes = map[string]*corev3.DataSource{"other.lua": text("function envoy_on_request(h) h:headers():add('x-by', 'other') end")}
-	f, _ := build(t, config)
+func TestPerRouteScripts(t *testing.T) {
+	config := scriptConfig("function envoy_on_request(h) h:headers():add('x-by', 'filter') end")
+	config.SourceCodes = map[string]*corev3.DataSource{"other.lua": inlineSource("function envoy_on_request(h) h:headers():add('x-by', 'other') end")}
+	f, _ := buildFilter(t, config)
 	for route, want := range map[string]string{
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
 		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
 	} {
-		c, err := HTTP(*f.o).NewRoute(filtertest.Parse(t, &luav3.LuaPerRoute{}, route))
+		c, err := HTTP(*f.deps).NewRoute(filtertest.ParseJSON(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
 			t.Errorf("%s: %v", route, err)
 			continue
 		}
 		x := filtertest.New("GET", "/")
-		filtertest.Route(x, c)
+		filtertest.SetPerRoute(x, c)
 		f.Request(x)
 		if got, _ := x.Request.Get("x-by"); got != want {
 			t.Errorf("%s: %q, want %q", route, got, want)
@@ -243,23 +243,23 @@ func TestRoutes(t *testing.T) {
 
 // A filter keeps its globals when it is compiled again, but does not share them
 // with another filter that has the same script.
-func TestSharedCode(t *testing.T) {
-	c := HTTP(deps.Parts{Stats: metrics.NewStats()})
+func TestGlobalsSurviveRecompile(t *testing.T) {
+	c := HTTP(deps.Deps{Stats: metrics.NewStats()})
 	var filters []filter.HTTP
 	var counts string
 	for _, name := range []string{"a", "a", "b"} {
-		f := filtertest.Build(t, c, name, script(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
+		f := filtertest.MustCompile(t, c, name, scriptConfig(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		filters, counts = append(filters, f), counts+x.TakeReply().Body
 	}
-	if shared := filters[0].(*httpFilter).code == filters[1].(*httpFilter).code; !shared || counts != "121" {
+	if shared := filters[0].(*httpFilter).defaultProgram == filters[1].(*httpFilter).defaultProgram; !shared || counts != "121" {
 		t.Errorf("shared %v, counters %s", shared, counts)
 	}
 }
 
 func BenchmarkTwoHeaders(b *testing.B) {
-	f, _ := build(b, script(`function envoy_on_request(h) local x = h:headers(); x:replace("x-b", string.sub(x:get("x-a"), 1, 3)) end`))
+	f, _ := buildFilter(b, scriptConfig(`function envoy_on_request(h) local x = h:headers(); x:replace("x-b", string.sub(x:get("x-a"), 1, 3)) end`))
 	x := filtertest.New("GET", "/", "x-a: value")
 	b.ReportAllocs()
 	for b.Loop() {

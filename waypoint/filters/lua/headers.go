@@ -9,31 +9,31 @@ import (
 )
 
 // fields is a script's view of headers or trailers.
-type fields struct {
-	call     *call
-	trailers *header.Fields // nil for headers
-	request  bool           // the request's headers, seen from envoy_on_response
+type headerView struct {
+	call      *scriptCall
+	trailers  *header.Fields // nil for headers
+	isRequest bool           // the request's headers, seen from envoy_on_response
 }
 
 // lineSize is the memory of a header line without its name and value, in bytes.
-const lineSize = 96
+const headerOverhead = 96
 
 // headersOf returns the receiver's headers, and charges for searching them.
-func headersOf(t *vm.Thread) (*call, callout.Headers) {
-	f := receiver[*fields](t)
+func headersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
+	f := receiverData[*headerView](t)
 	c := f.call.checkScope(t)
-	h := callout.Of(c.head)
+	h := callout.NewHeaderView(c.head)
 	if f.trailers != nil {
-		h = callout.Headers{Fields: f.trailers}
-	} else if f.request {
-		h = callout.Of(c.x.Request)
+		h = callout.HeaderView{Fields: f.trailers}
+	} else if f.isRequest {
+		h = callout.NewHeaderView(c.x.Request)
 	}
-	t.Spend(h.Fields.Len())
+	t.SpendSteps(h.Fields.Len())
 	return c, h
 }
 
 // headersToChange is headersOf for methods that modify the headers.
-func headersToChange(t *vm.Thread) (*call, callout.Headers) {
+func mutableHeadersOf(t *vm.Thread) (*scriptCall, callout.HeaderView) {
 	c, h := headersOf(t)
 	if h.Head != nil {
 		c.checkUnsent(t, "modify the headers")
@@ -42,9 +42,9 @@ func headersToChange(t *vm.Thread) (*call, callout.Headers) {
 	return c, h
 }
 
-func headerName(t *vm.Thread) string {
+func headerNameArg(t *vm.Thread) string {
 	name := t.CheckString(2)
-	t.Spend(len(name) / 4)
+	t.SpendSteps(len(name) / 4)
 	return strings.ToLower(name)
 }
 
@@ -52,31 +52,31 @@ func headerMethods() vm.Library {
 	return vm.Library{
 		"get": func(t *vm.Thread) int {
 			_, h := headersOf(t)
-			v, ok := h.Joined(headerName(t))
-			return optional(t, v, ok)
+			v, ok := h.Joined(headerNameArg(t))
+			return returnOptional(t, v, ok)
 		},
 		"getAtIndex": func(t *vm.Thread) int {
 			_, h := headersOf(t)
-			v, ok := h.Get(headerName(t), t.CheckInt(3))
-			return optional(t, v, ok)
+			v, ok := h.Get(headerNameArg(t), t.CheckInt(3))
+			return returnOptional(t, v, ok)
 		},
 		"getNumValues": func(t *vm.Thread) int {
 			_, h := headersOf(t)
-			for name, n := headerName(t), 0; ; n++ {
+			for name, n := headerNameArg(t), 0; ; n++ {
 				if _, ok := h.Get(name, n); !ok {
 					return t.Return(vm.Int(n))
 				}
-				t.Spend(h.Fields.Len())
+				t.SpendSteps(h.Fields.Len())
 			}
 		},
 		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
 		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
 		"remove": func(t *vm.Thread) int {
-			_, h := headersToChange(t)
-			h.Del(headerName(t))
+			_, h := mutableHeadersOf(t)
+			h.Del(headerNameArg(t))
 			return 0
 		},
-		"setHttp1ReasonPhrase": noEffect, "__pairs": headerPairs,
+		"setHttp1ReasonPhrase": noopMethod, "__pairs": headerPairs,
 	}
 }
 
@@ -84,23 +84,23 @@ func headerMethods() vm.Library {
 // runs the rest of the script. Treating it as an ordinary error would therefore
 // let a client skip a guard, so the request fails.
 func setHeader(t *vm.Thread, add bool) int {
-	c, h := headersToChange(t)
-	name, value := headerName(t), t.CheckString(3)
-	t.Spend(len(value) / 4)
+	c, h := mutableHeadersOf(t)
+	name, value := headerNameArg(t), t.CheckString(3)
+	t.SpendSteps(len(value) / 4)
 	if old, ok := h.Get(name, 0); ok && !add {
-		c.keep(t, max(len(value)-len(old), 0))
+		c.chargeMemory(t, max(len(value)-len(old), 0))
 	} else {
-		c.keep(t, lineSize+len(name)+len(value))
+		c.chargeMemory(t, headerOverhead+len(name)+len(value))
 	}
 	if strings.ContainsAny(value, "\r\n\x00") {
 		abortf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
 	}
 	switch outcome := h.Set(name, value, add); {
-	case outcome == callout.BadPseudo:
+	case outcome == callout.InvalidPseudoHeader:
 		abortf("cannot set pseudo-header %.100q to %.100q", name, value)
-	case outcome == callout.BadLine:
+	case outcome == callout.InvalidHeader:
 		abortf("invalid name or value of header %.100q", name)
-	case outcome == callout.Frames && name != "content-length": // setBytes keeps that one up to date.
+	case outcome == callout.ProtectedHeader && name != "content-length": // setBytes keeps that one up to date.
 		c.f.warn("ignoring a connection-level header that a Lua script set", "header", name)
 	}
 	return 0
@@ -130,14 +130,14 @@ func headerPairs(t *vm.Thread) int {
 // are strings or lists of strings. It returns the memory of these lines in bytes.
 func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
 	line := func(key, value vm.Value) {
-		name, nameOK := key.Text()
-		text, valueOK := value.Text()
+		name, nameOK := key.AsString()
+		text, valueOK := value.AsString()
 		if !nameOK || !valueOK {
 			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
 		}
-		n := lineSize + len(name) + len(text)
-		t.Spend(n / 4)
-		t.Scratch(n)
+		n := headerOverhead + len(name) + len(text)
+		t.SpendSteps(n / 4)
+		t.ChargeScratch(n)
 		size += n
 		yield(strings.ToLower(name), text)
 	}

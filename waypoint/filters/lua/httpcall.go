@@ -33,13 +33,13 @@ const (
 
 // outboundCall is a request that a script sends with httpCall.
 type outboundCall struct {
-	clusters   *cluster.Manager
-	cluster    string
-	head       *message.Head
-	body       []byte
-	timeout    time.Duration
-	async      bool
-	duplicates bool // return repeated response headers as lists
+	clusters       *cluster.Manager
+	cluster        string
+	head           *message.Head
+	body           []byte
+	timeout        time.Duration
+	async          bool
+	keepDuplicates bool // return repeated response headers as lists
 
 	program  *program // its account must outlive the call
 	reserved int
@@ -49,8 +49,8 @@ type outboundCall struct {
 // asynchronous). A table of options may replace the last two arguments.
 func httpCall(t *vm.Thread) int {
 	c := callOf(t)
-	t.Spend(5000)
-	o := &outboundCall{clusters: c.f.o.Clusters, cluster: t.CheckString(2), program: c.state.program}
+	t.SpendSteps(5000)
+	o := &outboundCall{clusters: c.f.deps.Clusters, cluster: t.CheckString(2), program: c.state.program}
 	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
 		t.Errorf("http call cluster invalid. Must be configured")
 	}
@@ -58,10 +58,10 @@ func httpCall(t *vm.Thread) int {
 	body := t.OptString(4, "")
 	o.readOptions(t)
 	t.SpendBytes(len(body))
-	t.Scratch(len(body))
+	t.ChargeScratch(len(body))
 	o.body = []byte(body)
 
-	c.x.Trace(o.head)
+	c.x.InjectTrace(o.head)
 	o.head.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
 		o.head.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
@@ -72,7 +72,7 @@ func httpCall(t *vm.Thread) int {
 		c.f.startAsync(o, size+len(body))
 		return 0
 	}
-	return o.wait(t, c)
+	return o.sendAndWait(t, c)
 }
 
 // readHeaders reads the request's headers and returns their size in bytes.
@@ -88,16 +88,16 @@ func (o *outboundCall) readHeaders(t *vm.Thread) int {
 			h.Authority = value
 		case name == ":scheme":
 			h.Scheme = value
-		case !callout.Valid(name, value): // See setHeader.
+		case !callout.IsValidHeader(name, value): // See setHeader.
 			abortf("invalid name or value of header %.100q", name)
-		case !callout.Framing(name):
+		case !callout.IsFramingHeader(name):
 			h.Fields.Append(name, value)
 		}
 	})
 	if h.Method == "" || h.Path == "" || h.Authority == "" {
 		t.Errorf("http call headers must include ':path', ':method', and ':authority'")
 	}
-	if !callout.Valid(h.Method, h.Path+h.Authority) {
+	if !callout.IsValidHeader(h.Method, h.Path+h.Authority) {
 		abortf("invalid character in ':path', ':method' or ':authority'")
 	}
 	o.head = h
@@ -109,7 +109,7 @@ func (o *outboundCall) readOptions(t *vm.Thread) {
 	if options := timeout.Table(); options != nil {
 		timeout = options.Field("timeout_ms")
 		o.async = options.Field("asynchronous").Truthy()
-		o.duplicates = options.Field("return_duplicate_headers").Truthy()
+		o.keepDuplicates = options.Field("return_duplicate_headers").Truthy()
 	} else {
 		o.async = t.Arg(6).Truthy()
 	}
@@ -131,37 +131,37 @@ func (o *outboundCall) reserve(n int) bool {
 func (o *outboundCall) release() { o.program.memory.Release(o.reserved) }
 
 // do sends the request. Only the script's memory limits the response.
-func (o *outboundCall) do(ctx context.Context) (*message.Head, []byte, error) {
+func (o *outboundCall) send(ctx context.Context) (*message.Head, []byte, error) {
 	limit := rpc.BodyLimit{Bytes: math.MaxInt32, Reserve: o.reserve}
 	return rpc.DoLimited(ctx, o.clusters, o.cluster, o.head, o.body, limit)
 }
 
 // wait makes the call and pushes the response's headers and body. As in Envoy,
 // a call that fails gets a synthetic 503 or 504 response.
-func (o *outboundCall) wait(t *vm.Thread, c *call) int {
+func (o *outboundCall) sendAndWait(t *vm.Thread, c *scriptCall) int {
 	defer o.release()
 	var head *message.Head
 	var body []byte
 	var err error
 	start := time.Now()
 	t.Wait(func() {
-		err = callout.Wait(c.x, o.timeout, func(ctx context.Context) (err error) {
-			head, body, err = o.do(ctx)
+		err = callout.Call(c.x, o.timeout, func(ctx context.Context) (err error) {
+			head, body, err = o.send(ctx)
 			return err
 		})
 	})
 	switch {
-	case errors.Is(err, callout.ErrGone) && c.response:
+	case errors.Is(err, callout.ErrAborted) && c.isResponse:
 		// The cause may be a timeout. The client must not get a response that the
 		// script has not finished.
-		c.end(c.x.Reply(filter.Reply{
+		c.abortWith(c.x.Reply(filter.Reply{
 			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
-			Why: "the request timed out or was canceled while a Lua script waited for an HTTP call",
+			Reason: "the request timed out or was canceled while a Lua script waited for an HTTP call",
 		}))
-	case errors.Is(err, callout.ErrGone):
-		c.end(filter.Abandon)
+	case errors.Is(err, callout.ErrAborted):
+		c.abortWith(filter.Abandon)
 	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
-		vm.Abort(vm.ErrMemory)
+		vm.Abort(vm.ErrMemoryLimit)
 	case errors.Is(err, context.DeadlineExceeded):
 		head, body = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
 	case errors.Is(err, cluster.ErrNoHealthyHost):
@@ -181,7 +181,7 @@ func (o *outboundCall) wait(t *vm.Thread, c *call) int {
 		return 1 + t.Return(vm.Value{})
 	}
 	if c.pending == nil { // Otherwise nothing would end an endless loop of calls.
-		t.Grant(stepsPerByte * len(body))
+		t.GrantSteps(stepsPerByte * len(body))
 	}
 	return 1 + t.Return(t.Bytes(body))
 }
@@ -191,9 +191,9 @@ func (o *outboundCall) wait(t *vm.Thread, c *call) int {
 func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 	table := t.NewTable(0, h.Fields.Len()+1)
 	t.Push(table.Value())
-	callout.Of(h).Lines(func(name, text string) {
+	callout.NewHeaderView(h).Lines(func(name, text string) {
 		value := t.String(text)
-		if earlier := table.Field(name); o.duplicates && !earlier.IsNil() {
+		if earlier := table.Field(name); o.keepDuplicates && !earlier.IsNil() {
 			list := earlier.Table()
 			if list == nil {
 				list = t.NewTable(2, 0)
@@ -210,7 +210,7 @@ func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
 // result.
 func (f *httpFilter) startAsync(o *outboundCall, size int) {
 	if !o.reserve(asyncCallSize + size) {
-		vm.Abort(vm.ErrMemory)
+		vm.Abort(vm.ErrMemoryLimit)
 	}
 	if f.asyncCalls.Add(1) > maxAsyncCalls {
 		f.asyncCalls.Add(-1)
@@ -230,6 +230,6 @@ func (f *httpFilter) startAsync(o *outboundCall, size int) {
 		}()
 		ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
 		defer cancel()
-		_, _, _ = o.do(ctx)
+		_, _, _ = o.send(ctx)
 	}()
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // testdata/language.txt has the results of Envoy's LuaJIT.
-func TestLanguage(t *testing.T) {
+func TestExpressionsMatchLuaJIT(t *testing.T) {
 	table, err := os.ReadFile("testdata/language.txt")
 	if err != nil {
 		t.Fatal(err)
@@ -29,7 +29,7 @@ func TestLanguage(t *testing.T) {
 		if err != nil {
 			t.Fatal(line, err)
 		}
-		f, log := build(t, script(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
+		f, log := buildFilter(t, scriptConfig(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
 		x := filtertest.New("GET", "/")
 		f.Request(x)
 		if got := x.TakeReply().Body; got != want {
@@ -43,7 +43,7 @@ func FuzzText(f *testing.F) {
 	for _, seed := range [][2]string{{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"}, {`"\x4"\z`, "--[=[\n'\\u{"}} {
 		f.Add(seed[0], seed[1])
 	}
-	lua, log := build(f, script(`function envoy_on_request(h)
+	lua, log := buildFilter(f, scriptConfig(`function envoy_on_request(h)
 		local a, b = h:headers():get("a"), h:headers():get("b")
 		for _, f in ipairs{string.find, string.match, string.format, os.date, tonumber, loadstring, function() return a:gsub(b, b) end, function() return a:gmatch(b)() end} do
 			pcall(f, a, b)
@@ -53,8 +53,8 @@ func FuzzText(f *testing.F) {
 		log.Reset()
 		x := filtertest.New("GET", "/", "a: "+a, "b: "+b)
 		lua.Request(x)
-		if why := x.TakeReply().Why; strings.Contains(why, vm.ErrInternal.Error()) {
-			t.Error(why)
+		if reason := x.TakeReply().Reason; strings.Contains(reason, vm.ErrInternal.Error()) {
+			t.Error(reason)
 		}
 	})
 }

@@ -20,20 +20,20 @@ import (
 
 // buildSmall compiles a filter with the budget of a 64 MiB pod, of which filters
 // may hold 8 MiB. It also lowers the step limit, to keep the tests quick.
-func buildSmall(t *testing.T, source string) (*httpFilter, *h2.Budget) {
+func buildWithSmallBudget(t *testing.T, source string) (*httpFilter, *h2.Budget) {
 	t.Helper()
 	budget := h2.NewBudget(16 << 20)
-	f := filtertest.Build(t, HTTP(deps.Parts{Stats: metrics.NewStats(), Budget: budget}), luaName, script(source)).(*httpFilter)
-	f.code.steps = 5_000_000
+	f := filtertest.MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Budget: budget}), canonicalFilterName, scriptConfig(source)).(*httpFilter)
+	f.defaultProgram.stepLimit = 5_000_000
 	return f, budget
 }
 
 // idleSize is more than a state reserves between requests.
-const idleSize = 150 << 10
+const maxIdleBytes = 150 << 10
 
-func post(body []byte) *filter.Exchange {
+func newPOST(body []byte) *filter.Exchange {
 	x := filtertest.New("POST", "/")
-	filtertest.LifeOf(x).Body = body
+	filtertest.CallbacksOf(x).Body = body
 	return x
 }
 
@@ -58,7 +58,7 @@ func TestLimitsFailTheRequest(t *testing.T) {
 		`h:stats():gauge("errors")`: 500,
 	} {
 		t.Run(source, func(t *testing.T) {
-			f, budget := buildSmall(t, fmt.Sprintf(`
+			f, budget := buildWithSmallBudget(t, fmt.Sprintf(`
 				local function run(h)
 					if h:headers():get("stream") then for _ in h:bodyChunks() do break end end
 					%s
@@ -76,14 +76,14 @@ func TestLimitsFailTheRequest(t *testing.T) {
 				t.Errorf("response: reply %+v", reply)
 			}
 
-			x = post([]byte{})
+			x = newPOST([]byte{})
 			x.Request.Fields.Append("stream", "1")
 			f.Request(x)
-			passed, err := filtertest.Pass(x, nil, "secret")
+			passed, err := filtertest.RunBodyFilters(x, nil, "secret")
 			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
 				t.Errorf("stream: passed %q, error %v", passed, err)
 			}
-			if filtertest.LifeOf(x).End(); budget.Held() > idleSize {
+			if filtertest.CallbacksOf(x).End(); budget.Held() > maxIdleBytes {
 				t.Errorf("%d bytes are still reserved", budget.Held())
 			}
 		})
@@ -97,7 +97,7 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 		`h:headers():replace(":path", "no path")`:                            500,
 		`local s = ("x"):rep(1e5) while true do h:headers():add("a", s) end`: 503,
 	} {
-		f, _ := buildSmall(t, "function envoy_on_request(h) "+source+" end")
+		f, _ := buildWithSmallBudget(t, "function envoy_on_request(h) "+source+" end")
 		x := filtertest.New("GET", "/")
 		if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
 			t.Errorf("%s: action %v, reply %+v", source, action, reply)
@@ -107,21 +107,21 @@ func TestHeadersThatFailTheRequest(t *testing.T) {
 
 // The step limit grows with the body, so padding does not disable a guard.
 func TestGuardScansLargeBody(t *testing.T) {
-	f, _ := buildSmall(t, `function envoy_on_request(h)
+	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local b = h:body()
 		local text = b:getBytes(0, b:length())
 		for i = 1, #text do
 			if text:byte(i) == 33 then h:respond({[":status"] = "403"}, "no") end
 		end
 	end`)
-	x := post(append(bytes.Repeat([]byte("a"), 900_000), '!'))
+	x := newPOST(append(bytes.Repeat([]byte("a"), 900_000), '!'))
 	if f.Request(x); x.TakeReply().Status != 403 {
 		t.Error("the guard did not deny the request")
 	}
 }
 
 func TestSparseTablesAreSmall(t *testing.T) {
-	f, _ := buildSmall(t, `function envoy_on_request(h)
+	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local all = {}
 		for i = 1, 40 do local seen = {}; seen[1000000] = true; all[i] = seen end
 	end`)
@@ -132,13 +132,13 @@ func TestSparseTablesAreSmall(t *testing.T) {
 
 // A body that the script has set stays reserved until the request is over.
 func TestReplacedBodyIsReserved(t *testing.T) {
-	f, _ := buildSmall(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
-	x := post([]byte("a"))
-	if life := filtertest.LifeOf(x); f.Request(x) != filter.Continue || life.Held < 1e6 || len(life.Set) != 1e6 {
-		t.Errorf("%d bytes are reserved for a body of %d", life.Held, len(life.Set))
+	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
+	x := newPOST([]byte("a"))
+	if life := filtertest.CallbacksOf(x); f.Request(x) != filter.Continue || life.HeldBytes < 1e6 || len(life.ReplacedBody) != 1e6 {
+		t.Errorf("%d bytes are reserved for a body of %d", life.HeldBytes, len(life.ReplacedBody))
 	}
-	x = post([]byte("a"))
-	filtertest.LifeOf(x).Full = true
+	x = newPOST([]byte("a"))
+	filtertest.CallbacksOf(x).BudgetExhausted = true
 	if f.Request(x); x.TakeReply().Status != 503 {
 		t.Error("the body was accepted without memory")
 	}
@@ -147,19 +147,19 @@ func TestReplacedBodyIsReserved(t *testing.T) {
 // Slow uploads that a script accumulates share its budget. Those that do not fit
 // fail, and all memory is released in the end.
 func TestWaitingScriptsShareTheBudget(t *testing.T) {
-	f, budget := buildSmall(t, `function envoy_on_request(h)
+	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h)
 		local chunks = {}
 		for chunk in h:bodyChunks() do chunks[#chunks + 1] = chunk:getBytes(0, chunk:length()) end
 	end`)
-	var open []*filtertest.Life
+	var open []*filtertest.FakeCallbacks
 	chunk, failed := make([]byte, 32<<10), 0
 	for range 100 {
-		x := post([]byte{})
+		x := newPOST([]byte{})
 		f.Request(x)
-		life := filtertest.LifeOf(x)
+		life := filtertest.CallbacksOf(x)
 		var err error
 		for i := 0; i < 8 && err == nil; i++ {
-			_, err = life.Bodies[0].Data(chunk, nil)
+			_, err = life.BodyFilters[0].Data(chunk, nil)
 		}
 		if err == nil {
 			open = append(open, life)
@@ -174,14 +174,14 @@ func TestWaitingScriptsShareTheBudget(t *testing.T) {
 	for _, life := range open {
 		life.End()
 	}
-	if budget.Held() > idleSize {
+	if budget.Held() > maxIdleBytes {
 		t.Errorf("%d bytes are still reserved", budget.Held())
 	}
 }
 
 // Memory that other requests hold must not stop a small script.
 func TestSmallScriptRunsWithFullBudget(t *testing.T) {
-	f, budget := buildSmall(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
+	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
 	f.Request(filtertest.New("GET", "/"))
 	budget.Hold(budget.Capacity() - budget.Held())
 	for i := range 2000 {
@@ -193,7 +193,7 @@ func TestSmallScriptRunsWithFullBudget(t *testing.T) {
 
 // A script that leaks gets a new state instead of failing forever.
 func TestLeakResetsTheState(t *testing.T) {
-	f, budget := buildSmall(t, `leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
+	f, budget := buildWithSmallBudget(t, `leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
 	for i := range 200 {
 		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
 			t.Fatalf("request %d failed with %d bytes reserved", i, budget.Held())
@@ -206,7 +206,7 @@ func TestLeakResetsTheState(t *testing.T) {
 
 // A client must not be able to reset a script's counters by hitting a limit.
 func TestGlobalsSurviveALimit(t *testing.T) {
-	f, _ := buildSmall(t, `n = 0 function envoy_on_request(h)
+	f, _ := buildWithSmallBudget(t, `n = 0 function envoy_on_request(h)
 		n = n + 1
 		while n == 1 do end
 		if n == 2 then ("x"):rep(1e9) end
@@ -221,7 +221,7 @@ func TestGlobalsSurviveALimit(t *testing.T) {
 }
 
 func TestRemovedScriptReleasesItsMemory(t *testing.T) {
-	f, budget := buildSmall(t, `function envoy_on_request(h) end`)
+	f, budget := buildWithSmallBudget(t, `function envoy_on_request(h) end`)
 	if f.Request(filtertest.New("GET", "/")); budget.Held() == 0 {
 		t.Fatal("the state has reserved nothing")
 	}
@@ -231,21 +231,21 @@ func TestRemovedScriptReleasesItsMemory(t *testing.T) {
 }
 
 // blockingLife delays ReadBody until it is released.
-type blockingLife struct {
-	*filtertest.Life
+type blockingCallbacks struct {
+	*filtertest.FakeCallbacks
 	waiting, release chan struct{}
 }
 
-func (l *blockingLife) ReadBody(limit int) ([]byte, bool, error) {
+func (l *blockingCallbacks) ReadBody(limit int) ([]byte, bool, error) {
 	close(l.waiting)
 	<-l.release
-	return l.Life.ReadBody(limit)
+	return l.FakeCallbacks.ReadBody(limit)
 }
 
 // Requests on one connection share their globals, but a request that waits does
 // not block the others, and they cannot use its objects.
 func TestWaitingRequestSharesItsState(t *testing.T) {
-	f, _ := buildSmall(t, `function envoy_on_request(h)
+	f, _ := buildWithSmallBudget(t, `function envoy_on_request(h)
 		if first then
 			note = select(2, pcall(first.headers, first))
 		else
@@ -254,9 +254,9 @@ func TestWaitingRequestSharesItsState(t *testing.T) {
 			h:respond({[":status"] = "200"}, note)
 		end
 	end`)
-	x := post([]byte("a"))
-	life := &blockingLife{filtertest.LifeOf(x), make(chan struct{}), make(chan struct{})}
-	x.Life = life
+	x := newPOST([]byte("a"))
+	life := &blockingCallbacks{filtertest.CallbacksOf(x), make(chan struct{}), make(chan struct{})}
+	x.Callbacks = life
 	var wg sync.WaitGroup
 	wg.Go(func() { f.Request(x) })
 	<-life.waiting
@@ -270,7 +270,7 @@ func TestWaitingRequestSharesItsState(t *testing.T) {
 
 // Each connection sees its own counter grow by one, however many run at once.
 func TestConnectionsKeepTheirState(t *testing.T) {
-	f, _ := buildSmall(t, `seen = {} function envoy_on_request(h)
+	f, _ := buildWithSmallBudget(t, `seen = {} function envoy_on_request(h)
 		local client = h:headers():get("client")
 		for _ in h:bodyChunks() do seen[client] = (seen[client] or 0) + 0.5 end
 	end
@@ -279,14 +279,14 @@ func TestConnectionsKeepTheirState(t *testing.T) {
 	for port := range uint16(16) {
 		wg.Go(func() {
 			for i := 1; i <= 200; i++ {
-				x := post([]byte{})
+				x := newPOST([]byte{})
 				x.Conn.Remote = netip.AddrPortFrom(x.Conn.Remote.Addr(), port)
 				x.Request.Fields.Append("client", fmt.Sprint(port))
 				f.Request(x)
-				_, err := filtertest.Pass(x, nil, "a") // one chunk and the empty last one
+				_, err := filtertest.RunBodyFilters(x, nil, "a") // one chunk and the empty last one
 				x.Response = &message.Head{Status: 200}
 				f.Response(x)
-				filtertest.LifeOf(x).End()
+				filtertest.CallbacksOf(x).End()
 				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
 					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
 					return

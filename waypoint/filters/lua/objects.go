@@ -14,10 +14,10 @@ import (
 )
 
 // class is a type of object in Envoy's Lua API.
-type class uint8
+type objectClass uint8
 
 const (
-	handleClass class = iota
+	handleClass objectClass = iota
 	headersClass
 	bufferClass
 	streamInfoClass
@@ -37,7 +37,7 @@ const (
 )
 
 // methods returns the methods of a class, including __pairs if it has one.
-func (c class) methods() vm.Library {
+func (c objectClass) methods() vm.Library {
 	return [classCount]func() vm.Library{
 		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
 		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
@@ -54,7 +54,7 @@ const (
 )
 
 // class returns the metatable of a class. As in Envoy, every object can log.
-func (s *state) class(c class) *vm.Table {
+func (s *scriptState) metatableFor(c objectClass) *vm.Table {
 	if s.classes[c] != nil {
 		return s.classes[c]
 	}
@@ -78,15 +78,15 @@ func (s *state) class(c class) *vm.Table {
 }
 
 // push pushes a new object, which may keep the call alive, and returns 1.
-func (c *call) push(t *vm.Thread, of class, data any) int {
-	return t.Return(t.NewUserdata(data, c.state.class(of), callSize).Value())
+func (c *scriptCall) pushObject(t *vm.Thread, of objectClass, data any) int {
+	return t.Return(t.NewUserdata(data, c.state.metatableFor(of), callSize).Value())
 }
 
 // running returns the call that t is running. Objects exist only within calls.
-func running(t *vm.Thread) *call { return t.Host().(*call) }
+func runningCall(t *vm.Thread) *scriptCall { return t.Host().(*scriptCall) }
 
 // receiver returns the data of the object whose method is being called.
-func receiver[T any](t *vm.Thread) T {
+func receiverData[T any](t *vm.Thread) T {
 	if u := t.Arg(1).Userdata(); u != nil {
 		if data, ok := u.Data.(T); ok {
 			return data
@@ -97,19 +97,19 @@ func receiver[T any](t *vm.Thread) T {
 }
 
 // callOf is receiver for the handle and for objects that describe its request.
-func callOf(t *vm.Thread) *call { return receiver[*call](t).checkScope(t) }
+func callOf(t *vm.Thread) *scriptCall { return receiverData[*scriptCall](t).checkScope(t) }
 
 // accessor returns a method that returns another object for the same call.
-func accessor(of class) vm.Native {
+func objectAccessor(of objectClass) vm.Native {
 	return func(t *vm.Thread) int {
 		c := callOf(t)
-		return c.push(t, of, c)
+		return c.pushObject(t, of, c)
 	}
 }
 
 // optional returns text to the script, or no value if ok is false. That differs
 // from nil: in Envoy too, tostring(headers:get("x")) fails for a missing header.
-func optional(t *vm.Thread, text string, ok bool) int {
+func returnOptional(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0
 	}
@@ -117,46 +117,46 @@ func optional(t *vm.Thread, text string, ok bool) int {
 }
 
 // noEffect implements the methods in unsupportedMethods that return nothing.
-func noEffect(*vm.Thread) int { return 0 }
+func noopMethod(*vm.Thread) int { return 0 }
 
 func handleMethods() vm.Library {
 	// configured returns a method that returns an object with a part of the
 	// configuration.
-	configured := func(of class, part func(*call) *structpb.Struct) vm.Native {
+	configured := func(of objectClass, part func(*scriptCall) *structpb.Struct) vm.Native {
 		return func(t *vm.Thread) int {
 			c := callOf(t)
-			return c.push(t, of, part(c))
+			return c.pushObject(t, of, part(c))
 		}
 	}
 	return vm.Library{
 		"headers": func(t *vm.Thread) int {
 			c := callOf(t)
 			if c.headers.Meta == nil {
-				c.fields.call = c
-				c.headers = vm.Userdata{Data: &c.fields, Meta: c.state.class(headersClass), Size: callSize}
+				c.headerView.call = c
+				c.headers = vm.Userdata{Data: &c.headerView, Meta: c.state.metatableFor(headersClass), Size: callSize}
 			}
 			return t.Return(c.headers.Value())
 		},
 		"requestHeaders": func(t *vm.Thread) int {
 			c := callOf(t)
-			return c.push(t, headersClass, &fields{call: c, request: c.response})
+			return c.pushObject(t, headersClass, &headerView{call: c, isRequest: c.isResponse})
 		},
-		"body": wholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
+		"body": readWholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
 		"respond": respond, "httpCall": httpCall,
 
-		"metadata":             configured(metadataClass, (*call).routeMetadata),
-		"route":                configured(routeClass, (*call).routeMetadata),
-		"virtualHost":          configured(routeClass, (*call).hostMetadata),
-		"filterContext":        configured(metadataClass, func(c *call) *structpb.Struct { return c.context }),
-		"streamInfo":           accessor(streamInfoClass),
-		"connection":           accessor(connectionClass),
-		"connectionStreamInfo": accessor(connectionInfoClass),
+		"metadata":             configured(metadataClass, (*scriptCall).routeMetadata),
+		"route":                configured(routeClass, (*scriptCall).routeMetadata),
+		"virtualHost":          configured(routeClass, (*scriptCall).virtualHostMetadata),
+		"filterContext":        configured(metadataClass, func(c *scriptCall) *structpb.Struct { return c.filterContext }),
+		"streamInfo":           objectAccessor(streamInfoClass),
+		"connection":           objectAccessor(connectionClass),
+		"connectionStreamInfo": objectAccessor(connectionInfoClass),
 		"stats": func(t *vm.Thread) int {
 			c := callOf(t)
-			return c.push(t, statsClass, c.f.stats)
+			return c.pushObject(t, statsClass, c.f.stats)
 		},
 		"clearRouteCache": func(t *vm.Thread) int {
-			t.Spend(500) // for matching the routes again
+			t.SpendSteps(500) // for matching the routes again
 			callOf(t).x.ClearRoute()
 			return 0
 		},
@@ -164,35 +164,35 @@ func handleMethods() vm.Library {
 		"timestampString": func(t *vm.Thread) int { return t.Return(t.String(strconv.FormatInt(timestamp(t), 10))) },
 
 		"base64Escape": base64Escape, "base64Decode": base64Decode,
-		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noEffect,
+		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noopMethod,
 	}
 }
 
-func (c *call) route() *route.Route {
+func (c *scriptCall) route() *route.Route {
 	r, _ := c.x.Route()
 	matched, _ := r.(*route.Route)
 	return matched
 }
 
-func (c *call) routeMetadata() *structpb.Struct {
+func (c *scriptCall) routeMetadata() *structpb.Struct {
 	if r := c.route(); r != nil {
 		return c.f.metadata(r.Metadata)
 	}
 	return nil
 }
 
-func (c *call) hostMetadata() *structpb.Struct {
-	if r := c.route(); r != nil && r.Host != nil {
-		return c.f.metadata(r.Host.Metadata)
+func (c *scriptCall) virtualHostMetadata() *structpb.Struct {
+	if r := c.route(); r != nil && r.VirtualHost != nil {
+		return c.f.metadata(r.VirtualHost.Metadata)
 	}
 	return nil
 }
 
 // microseconds is the value of EnvoyTimestampResolution.MICROSECOND.
-const microseconds = 1
+const resolutionMicrosecond = 1
 
 func timestamp(t *vm.Thread) int64 {
-	if t.OptInt(2, 0) == microseconds {
+	if t.OptInt(2, 0) == resolutionMicrosecond {
 		return time.Now().UnixMicro()
 	}
 	return time.Now().UnixMilli()
@@ -200,8 +200,8 @@ func timestamp(t *vm.Thread) int64 {
 
 func base64Escape(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.Spend(len(text) / 4)
-	t.Scratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	t.SpendSteps(len(text) / 4)
+	t.ChargeScratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
 	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
 }
 
@@ -209,8 +209,8 @@ func base64Escape(t *vm.Thread) int {
 // be missing or consist of dots.
 func base64Decode(t *vm.Thread) int {
 	text := t.CheckString(2)
-	t.Spend(len(text))
-	t.Scratch(2 * len(text))
+	t.SpendSteps(len(text))
+	t.ChargeScratch(2 * len(text))
 	text = strings.Map(func(r rune) rune {
 		switch r {
 		case ' ', '\t', '\n', '\v', '\f', '\r':

@@ -17,7 +17,7 @@ import (
 const (
 	// maxSource is the size of the largest script, in bytes. A TrafficExtension
 	// allows 64 KiB, but an EnvoyFilter has no limit of its own.
-	maxSource = 1 << 20
+	maxSourceBytes = 1 << 20
 	// maxStates limits the states of a script on a machine with many CPUs,
 	// because they share the memory that the script may retain.
 	maxStates = 8
@@ -34,54 +34,54 @@ const (
 // and all requests on a connection use the same one. A request that waits for a
 // body or an HTTP call does not block the others on its state.
 type program struct {
-	source                string
-	o                     *deps.Parts
-	onRequest, onResponse bool // whether the script defines these functions
-	changesBodies         bool // the text mentions setBytes
-	notes                 []string
-	steps                 int // baseSteps, except in tests
-	statBytes             int // see maxStatBytes; guarded by scriptStats.mu
+	source                      string
+	deps                        *deps.Deps
+	hasOnRequest, hasOnResponse bool // whether the script defines these functions
+	changesBodies               bool // the text mentions setBytes
+	notes                       []string
+	stepLimit                   int // baseSteps, except in tests
+	statBytes                   int // see maxStatBytes; guarded by scriptStats.mu
 
-	memory *account
+	memory *memoryAccount
 	seed   maphash.Seed
-	slots  []slot
+	slots  []stateSlot
 }
 
 // slot holds a state, which is created when a request first needs it.
-type slot struct {
-	loading sync.Mutex
-	state   atomic.Pointer[state]
+type stateSlot struct {
+	loadMu sync.Mutex
+	state  atomic.Pointer[scriptState]
 }
 
 // newProgram checks a script by running its top-level code once.
-func newProgram(source string, o *deps.Parts) (*program, error) {
-	if len(source) > maxSource {
-		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSource>>10)
+func newProgram(source string, o *deps.Deps) (*program, error) {
+	if len(source) > maxSourceBytes {
+		return nil, fmt.Errorf("script size of %d KiB exceeds the limit of %d KiB", len(source)>>10, maxSourceBytes>>10)
 	}
 	p := &program{
-		source: source, o: o, changesBodies: strings.Contains(source, "setBytes"), steps: baseSteps,
-		memory: &account{budget: o.Budget}, seed: maphash.MakeSeed(),
-		slots: make([]slot, min(runtime.GOMAXPROCS(0), maxStates)),
+		source: source, deps: o, changesBodies: strings.Contains(source, "setBytes"), stepLimit: baseSteps,
+		memory: &memoryAccount{budget: o.Budget}, seed: maphash.MakeSeed(),
+		slots: make([]stateSlot, min(runtime.GOMAXPROCS(0), maxStates)),
 	}
 	// Whether a script is valid must not depend on the current load.
-	s, err := p.newState(&account{budget: o.Budget, trial: true}, p.note)
+	s, err := p.newState(&memoryAccount{budget: o.Budget, dryRun: true}, p.noteUnsupported)
 	if err != nil {
 		return nil, err
 	}
-	p.onRequest, p.onResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
-	runtime.AddCleanup(p, (*account).releaseAll, p.memory)
+	p.hasOnRequest, p.hasOnResponse = !s.onRequest.IsNil(), !s.onResponse.IsNil()
+	runtime.AddCleanup(p, (*memoryAccount).releaseAll, p.memory)
 	return p, nil
 }
 
 // acquire returns the locked state for a connection.
-func (p *program) acquire(conn *filter.Conn) (*state, error) {
+func (p *program) acquireState(conn *filter.Conn) (*scriptState, error) {
 	// The remote address identifies the HBONE connection, which is what Envoy
 	// binds to a worker.
 	slot := &p.slots[maphash.Comparable(p.seed, conn.Remote)%uint64(len(p.slots))]
 	for {
 		s := slot.state.Load()
 		if s == nil {
-			if err := p.fill(slot); err != nil {
+			if err := p.fillSlot(slot); err != nil {
 				return nil, err
 			}
 			continue
@@ -95,9 +95,9 @@ func (p *program) acquire(conn *filter.Conn) (*state, error) {
 	}
 }
 
-func (p *program) fill(slot *slot) error {
-	slot.loading.Lock()
-	defer slot.loading.Unlock()
+func (p *program) fillSlot(slot *stateSlot) error {
+	slot.loadMu.Lock()
+	defer slot.loadMu.Unlock()
 	if slot.state.Load() != nil {
 		return nil
 	}
@@ -107,7 +107,7 @@ func (p *program) fill(slot *slot) error {
 }
 
 // note records a use of an unsupported feature.
-func (p *program) note(r vm.Reference) {
+func (p *program) noteUnsupported(r vm.Reference) {
 	const maxNotes = 20
 	problem := r.Unsupported()
 	if method, ok := strings.CutPrefix(r.Name, ":"); ok && unsupportedMethods[method] != "" {
@@ -121,7 +121,7 @@ func (p *program) note(r vm.Reference) {
 	}
 }
 
-const returnsEmpty = "it returns an empty value"
+const noteReturnsEmpty = "it returns an empty value"
 
 // unsupportedMethods lists the methods of Envoy's objects that have no effect
 // here, and what happens instead.
@@ -133,8 +133,8 @@ var unsupportedMethods = map[string]string{
 	"validFromPeerCertificate":      "it returns 0",
 	"expirationPeerCertificate":     "it returns 0",
 
-	"serialNumberPeerCertificate": returnsEmpty, "serialNumberPeerCertificateIssuer": returnsEmpty,
-	"sha256PeerCertificateDigest": returnsEmpty, "sha256PeerCertificateIssuerDigest": returnsEmpty,
-	"urlEncodedPemEncodedPeerCertificate": returnsEmpty, "urlEncodedPemEncodedPeerCertificateChain": returnsEmpty,
-	"issuerPeerCertificate": returnsEmpty, "oidsPeerCertificate": returnsEmpty, "oidsLocalCertificate": returnsEmpty,
+	"serialNumberPeerCertificate": noteReturnsEmpty, "serialNumberPeerCertificateIssuer": noteReturnsEmpty,
+	"sha256PeerCertificateDigest": noteReturnsEmpty, "sha256PeerCertificateIssuerDigest": noteReturnsEmpty,
+	"urlEncodedPemEncodedPeerCertificate": noteReturnsEmpty, "urlEncodedPemEncodedPeerCertificateChain": noteReturnsEmpty,
+	"issuerPeerCertificate": noteReturnsEmpty, "oidsPeerCertificate": noteReturnsEmpty, "oidsLocalCertificate": noteReturnsEmpty,
 }

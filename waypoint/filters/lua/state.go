@@ -10,26 +10,26 @@ import (
 )
 
 // state is a Lua state that has loaded a script. Its lock guards all fields.
-type state struct {
+type scriptState struct {
 	*vm.State
 	program               *program
 	onRequest, onResponse vm.Value
 	classes               [classCount]*vm.Table // metatables, created on first use
-	tasks                 int                   // open ones
+	openTasks             int                   // open ones
 	retired               bool                  // no further call may start
 }
 
 // newState runs the script's top-level code in a new state.
-func (p *program) newState(memory *account, observe func(vm.Reference)) (*state, error) {
-	s := &state{State: vm.New(memory), program: p}
+func (p *program) newState(memory *memoryAccount, observe func(vm.Reference)) (*scriptState, error) {
+	s := &scriptState{State: vm.New(memory), program: p}
 	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
 	resolutions := s.NewTable(0, 2)
 	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
-	s.SetField(resolutions, "MICROSECOND", vm.Int(microseconds))
+	s.SetField(resolutions, "MICROSECOND", vm.Int(resolutionMicrosecond))
 	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
 
 	task := s.startTask(nil)
-	yielded, err := task.Resume(p.steps, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	yielded, err := task.Resume(p.stepLimit, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
 	if yielded {
 		err = errUnexpectedYield
 	}
@@ -48,7 +48,7 @@ func (p *program) newState(memory *account, observe func(vm.Reference)) (*state,
 var errUnexpectedYield = errors.New("script performed an unexpected yield")
 
 // pinFunction returns a global function, or nil, and keeps it reachable.
-func (s *state) pinFunction(name string) vm.Value {
+func (s *scriptState) pinFunction(name string) vm.Value {
 	v := s.Globals().Field(name)
 	if v.Kind() != vm.KindFunction {
 		return vm.Value{}
@@ -57,23 +57,23 @@ func (s *state) pinFunction(name string) vm.Value {
 	return v
 }
 
-func (s *state) startTask(c *call) *vm.Thread {
-	s.tasks++
+func (s *scriptState) startTask(c *scriptCall) *vm.Thread {
+	s.openTasks++
 	return s.NewTask(c)
 }
 
 // closeTask closes a task that ended with err. If the globals have outgrown
 // their limit, it retires the state and returns an error.
-func (s *state) closeTask(task *vm.Thread, err error) (tooLarge error) {
+func (s *scriptState) closeTask(task *vm.Thread, err error) (tooLarge error) {
 	s.CloseTask(task)
 	p := s.program
-	if limit := p.memory.retainedLimit(len(p.slots)); !s.retired && s.RetainsMore(limit) {
-		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemory, limit>>10)
+	if limit := p.memory.retainedLimit(len(p.slots)); !s.retired && s.RetainsMoreThan(limit) {
+		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemoryLimit, limit>>10)
 	}
 	// Other limits leave the globals in place. Otherwise a client could reset a
 	// script's counters by sending a request that hits one.
 	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
-	if s.tasks--; s.retired && s.tasks == 0 {
+	if s.openTasks--; s.retired && s.openTasks == 0 {
 		s.Close()
 		for i := range p.slots {
 			p.slots[i].state.CompareAndSwap(s, nil)
@@ -83,15 +83,15 @@ func (s *state) closeTask(task *vm.Thread, err error) (tooLarge error) {
 }
 
 // log writes a message of the script to the proxy's log.
-func (s *state) log(t *vm.Thread, level slog.Level, text string) {
-	log := s.program.o.Log
+func (s *scriptState) log(t *vm.Thread, level slog.Level, text string) {
+	log := s.program.deps.Log
 	if !log.Enabled(context.Background(), level) {
 		return
 	}
-	t.Spend(1000 + len(text))
-	t.Scratch(3 * len(text)) // for formatting
-	name := luaName
-	if c := t.Host().(*call); c != nil {
+	t.SpendSteps(1000 + len(text))
+	t.ChargeScratch(3 * len(text)) // for formatting
+	name := canonicalFilterName
+	if c := t.Host().(*scriptCall); c != nil {
 		name = c.f.Name()
 	}
 	log.Log(context.Background(), level, "script log: "+text, "filter", name)

@@ -12,7 +12,7 @@ import (
 // scriptStats holds the statistics that scripts create, named http.lua.NAME.
 // All scripts share the names. It is safe for concurrent use.
 type scriptStats struct {
-	all *metrics.Stats
+	registry *metrics.Stats
 
 	mu      sync.Mutex
 	isGauge map[string]bool // false for a counter
@@ -29,19 +29,19 @@ const (
 var errTooManyStats = errors.New("the script exceeded its limit of 1 MiB for the names of statistics")
 
 func newScriptStats(all *metrics.Stats) *scriptStats {
-	return &scriptStats{all: all, isGauge: map[string]bool{"executions": false, "errors": false}}
+	return &scriptStats{registry: all, isGauge: map[string]bool{"executions": false, "errors": false}}
 }
 
 // register records a script's statistic and returns its full name.
 func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
-	t.Spend(50 + len(name))
+	t.SpendSteps(50 + len(name))
 	name = strings.Map(func(r rune) rune {
 		if r <= ' ' || r == '{' || r == '}' || r == ':' {
 			return '_'
 		}
 		return r
 	}, name)
-	p := running(t).state.program
+	p := runningCall(t).state.program
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch isGauge, known := s.isGauge[name]; {
@@ -62,14 +62,14 @@ type histogram struct{ sum, count *metrics.Counter }
 // statsMethods returns the methods of handle:stats().
 func statsMethods() vm.Library {
 	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
-		s := receiver[*scriptStats](t)
-		return s.all.Counter(s.register(t, t.CheckString(2)+suffix, false))
+		s := receiverData[*scriptStats](t)
+		return s.registry.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
 	return vm.Library{
-		"counter": func(t *vm.Thread) int { return running(t).push(t, counterClass, counter(t, "")) },
+		"counter": func(t *vm.Thread) int { return runningCall(t).pushObject(t, counterClass, counter(t, "")) },
 		"gauge": func(t *vm.Thread) int {
-			s := receiver[*scriptStats](t)
-			return running(t).push(t, gaugeClass, s.all.Gauge(s.register(t, t.CheckString(2), true)))
+			s := receiverData[*scriptStats](t)
+			return runningCall(t).pushObject(t, gaugeClass, s.registry.Gauge(s.register(t, t.CheckString(2), true)))
 		},
 		"histogram": func(t *vm.Thread) int {
 			switch unit := t.OptString(3, "unspecified"); unit {
@@ -77,13 +77,13 @@ func statsMethods() vm.Library {
 			default:
 				t.Errorf("invalid histogram unit '%.100s'", unit)
 			}
-			return running(t).push(t, histogramClass, histogram{counter(t, "_sum"), counter(t, "_count")})
+			return runningCall(t).pushObject(t, histogramClass, histogram{counter(t, "_sum"), counter(t, "_count")})
 		},
 	}
 }
 
 // amount returns the argument by which a statistic changes.
-func amount(t *vm.Thread) int64 {
+func amountArg(t *vm.Thread) int64 {
 	n := int64(t.CheckNumber(2))
 	if n < 0 {
 		t.Errorf("the amount must be non-negative")
@@ -92,30 +92,30 @@ func amount(t *vm.Thread) int64 {
 }
 
 func counterMethods() vm.Library {
-	of := receiver[*metrics.Counter]
+	of := receiverData[*metrics.Counter]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
-		"add":   func(t *vm.Thread) int { of(t).Add(uint64(amount(t))); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(uint64(amountArg(t))); return 0 },
 		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
 	}
 }
 
 func gaugeMethods() vm.Library {
-	of := receiver[*metrics.Gauge]
+	of := receiverData[*metrics.Gauge]
 	return vm.Library{
 		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
 		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
-		"add":   func(t *vm.Thread) int { of(t).Add(amount(t)); return 0 },
-		"sub":   func(t *vm.Thread) int { of(t).Add(-amount(t)); return 0 },
-		"set":   func(t *vm.Thread) int { of(t).Set(uint64(amount(t))); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(amountArg(t)); return 0 },
+		"sub":   func(t *vm.Thread) int { of(t).Add(-amountArg(t)); return 0 },
+		"set":   func(t *vm.Thread) int { of(t).Set(uint64(amountArg(t))); return 0 },
 		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
 	}
 }
 
 func histogramMethods() vm.Library {
 	return vm.Library{"recordValue": func(t *vm.Thread) int {
-		h := receiver[histogram](t)
-		h.sum.Add(uint64(amount(t)))
+		h := receiverData[histogram](t)
+		h.sum.Add(uint64(amountArg(t)))
 		h.count.Inc()
 		return 0
 	}}

@@ -20,14 +20,14 @@ import (
 
 // Network returns the compiler.
 func Network() filter.Compiler[filter.Network] {
-	return filter.Of(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
-		f := &filter.Inert{Named: name, Noted: []string{"stat_prefix: MongoDB commands are not counted"}}
+	return filter.NewCompiler(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
+		f := &filter.Noop{Named: name, NoteList: []string{"stat_prefix: MongoDB commands are not counted"}}
 		for field, isSet := range map[string]bool{
 			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
 			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
 		} {
 			if isSet {
-				f.Noted = append(f.Noted, field+": not supported")
+				f.NoteList = append(f.NoteList, field+": not supported")
 			}
 		}
 		return f, nil

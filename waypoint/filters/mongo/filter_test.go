@@ -9,8 +9,8 @@ import (
 	mongov3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/mongo_proxy/v3"
 )
 
-func TestPassesAndSaysWhatItLeavesOut(t *testing.T) {
-	f := Build(t, mongo.Network(), "envoy.filters.network.mongo_proxy", Parse(t, &mongov3.MongoProxy{}, `{"stat_prefix":"x","emit_dynamic_metadata":true}`))
+func TestAllowsConnectionAndReportsIgnoredFields(t *testing.T) {
+	f := MustCompile(t, mongo.Network(), "envoy.filters.network.mongo_proxy", ParseJSON(t, &mongov3.MongoProxy{}, `{"stat_prefix":"x","emit_dynamic_metadata":true}`))
 	if d := f.Connect(New("GET", "/").Conn); d != nil {
 		t.Errorf("%+v", d)
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // maxName bounds a value in baggage, in bytes: no name in Kubernetes is longer, and what is longer is left out.
-const maxName = 253
+const maxValueLen = 253
 
 // ParseBaggage reads what a ztunnel or a waypoint says of a workload in the header baggage: "k8s.deployment.name=cart,service.name=cart,…".
 // nil: nothing that is known here.
@@ -19,7 +19,7 @@ func ParseBaggage(s string) *telemetry.Peer {
 	var p telemetry.Peer
 	for member := range strings.SplitSeq(s, ",") {
 		key, value, _ := strings.Cut(strings.TrimSpace(member), "=")
-		if value == "" || len(value) > maxName {
+		if value == "" || len(value) > maxValueLen {
 			continue
 		}
 		switch key {
@@ -60,7 +60,7 @@ func ParseBaggage(s string) *telemetry.Peer {
 func Baggage(node *corev3.Node) string {
 	meta := node.GetMetadata().GetFields()
 	labels := meta["LABELS"].GetStructValue().GetFields()
-	text := func(name string) string { return meta[name].GetStringValue() }
+	metaString := func(name string) string { return meta[name].GetStringValue() }
 	label := func(names ...string) string {
 		for _, name := range names {
 			if v := labels[name].GetStringValue(); v != "" {
@@ -75,7 +75,7 @@ func Baggage(node *corev3.Node) string {
 			parts = append(parts, key+"="+value)
 		}
 	}
-	add("k8s."+ownerType(text("OWNER"), text("WORKLOAD_NAME"))+".name", text("WORKLOAD_NAME"))
+	add("k8s."+ownerKind(metaString("OWNER"), metaString("WORKLOAD_NAME"))+".name", metaString("WORKLOAD_NAME"))
 	service, app := label("service.istio.io/canonical-name"), label("app", "app.kubernetes.io/name")
 	add("service.name", service)
 	if app != service {
@@ -86,16 +86,16 @@ func Baggage(node *corev3.Node) string {
 	if version != revision {
 		add("app.version", version)
 	}
-	add("k8s.namespace.name", text("NAMESPACE"))
-	add("k8s.cluster.name", text("CLUSTER_ID"))
-	add("k8s.instance.name", text("NAME"))
+	add("k8s.namespace.name", metaString("NAMESPACE"))
+	add("k8s.cluster.name", metaString("CLUSTER_ID"))
+	add("k8s.instance.name", metaString("NAME"))
 	add("cloud.region", node.GetLocality().GetRegion())
 	add("cloud.availability_zone", node.GetLocality().GetZone())
 	return strings.Join(parts, ",")
 }
 
 // ownerType is the kind in "kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint".
-func ownerType(owner, workload string) string {
+func ownerKind(owner, workload string) string {
 	rest, ok := strings.CutSuffix(owner, "s/"+workload)
 	if kind := rest[strings.LastIndexByte(rest, '/')+1:]; ok && (kind == "deployment" || kind == "job" || kind == "cronjob") {
 		return kind
@@ -104,18 +104,18 @@ func ownerType(owner, workload string) string {
 }
 
 // peers keeps what baggage said, so that a workload that says the same is the same pointer: metrics use it as a key.
-type peers struct {
-	mu    sync.RWMutex
-	known map[string]*telemetry.Peer
-	size  int // bytes of the keys
+type baggageCache struct {
+	mu        sync.RWMutex
+	byBaggage map[string]*telemetry.Peer
+	keyBytes  int // bytes of the keys
 }
 
 // maxKnown bounds the keys, in bytes: some 10,000 workloads of the usual 200 bytes. Clients write them, so with more all are forgotten.
-const maxKnown = 2 << 20
+const maxCacheBytes = 2 << 20
 
-func (p *peers) of(baggage string) *telemetry.Peer {
+func (p *baggageCache) lookup(baggage string) *telemetry.Peer {
 	p.mu.RLock()
-	peer, ok := p.known[baggage]
+	peer, ok := p.byBaggage[baggage]
 	p.mu.RUnlock()
 	if ok {
 		return peer
@@ -124,12 +124,12 @@ func (p *peers) of(baggage string) *telemetry.Peer {
 	peer = ParseBaggage(baggage)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if again, ok := p.known[baggage]; ok {
-		return again
+	if existing, ok := p.byBaggage[baggage]; ok {
+		return existing
 	}
-	if p.size += len(baggage); p.known == nil || p.size > maxKnown {
-		p.known, p.size = map[string]*telemetry.Peer{}, len(baggage)
+	if p.keyBytes += len(baggage); p.byBaggage == nil || p.keyBytes > maxCacheBytes {
+		p.byBaggage, p.keyBytes = map[string]*telemetry.Peer{}, len(baggage)
 	}
-	p.known[baggage] = peer
+	p.byBaggage[baggage] = peer
 	return peer
 }

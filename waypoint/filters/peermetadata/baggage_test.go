@@ -17,11 +17,11 @@ import (
 )
 
 // As istiod sends it with AMBIENT_ENABLE_BAGGAGE.
-const withBaggage = `{"downstream_discovery":[{"workload_discovery":{}},{"baggage":{}}],"downstream_propagation":[{"baggage":{}}],"shared_with_upstream":true}`
+const baggageConfig = `{"downstream_discovery":[{"workload_discovery":{}},{"baggage":{}}],"downstream_propagation":[{"baggage":{}}],"shared_with_upstream":true}`
 
 // What a client's proxy says counts for clients that workload discovery does not know, and says what Istio's own proxy makes of it.
-func TestBaggage(t *testing.T) {
-	f := Build(t, peermetadata.HTTP(options), "n", Parse(t, &structpb.Struct{}, withBaggage))
+func TestDiscoveryByBaggage(t *testing.T) {
+	f := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig))
 	if len(Notes(f)) != 0 {
 		t.Errorf("notes %q", Notes(f))
 	}
@@ -35,7 +35,7 @@ func TestBaggage(t *testing.T) {
 		return x.Record.Source
 	}
 	const ztunnel = "baggage: k8s.cluster.name=east,k8s.namespace.name=shop,k8s.deployment.name=cart,service.name=cart,service.version=v1,cloud.region=eu,cloud.availability_zone=eu-1,k8s.instance.name=cart-1"
-	if got := find("10.0.0.1:1", ztunnel); got != web {
+	if got := find("10.0.0.1:1", ztunnel); got != webPeer {
 		t.Errorf("the address is known, and yet: %+v", got)
 	}
 	for headers, want := range map[string]telemetry.Peer{
@@ -64,28 +64,28 @@ func TestBaggage(t *testing.T) {
 }
 
 // The proxy tells who it is, in answers and requests as configured, in the form that Istio's own proxy has.
-func TestBaggageOfOurOwn(t *testing.T) {
+func TestBaggagePropagation(t *testing.T) {
 	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
-	Parse(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",
+	ParseJSON(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",
 		"OWNER":"kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint",
 		"LABELS":{"service.istio.io/canonical-name":"waypoint","service.istio.io/canonical-revision":"latest","app":"other","app.kubernetes.io/name":"another"}}`)
 	const want = "k8s.deployment.name=waypoint,service.name=waypoint,app.name=other,service.version=latest,k8s.namespace.name=shop," +
 		"k8s.cluster.name=east,k8s.instance.name=waypoint-1,cloud.region=eu,cloud.availability_zone=eu-1"
-	o := options
+	o := testOptions
 	if o.Baggage = peermetadata.Baggage(node); o.Baggage != want {
 		t.Errorf("baggage\n%s\nwant\n%s", o.Baggage, want)
 	}
 	x := New("GET", "/", "baggage: userId=alice")
-	Build(t, peermetadata.HTTP(o), "n", Parse(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
+	MustCompile(t, peermetadata.HTTP(o), "n", ParseJSON(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
 	if v, _ := x.Request.Get("baggage"); v != want {
 		t.Errorf("the request says %q", v)
 	}
 	x.Response = &message.Head{Status: 200}
-	Build(t, peermetadata.HTTP(o), "n", Parse(t, &structpb.Struct{}, withBaggage)).(filter.Responder).Response(x)
+	MustCompile(t, peermetadata.HTTP(o), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder).Response(x)
 	if v, _ := x.Response.Get("baggage"); v != want {
 		t.Errorf("the answer says %q", v)
 	}
-	if _, ok := Build(t, peermetadata.HTTP(options), "n", Parse(t, &structpb.Struct{}, withBaggage)).(filter.Responder); ok {
+	if _, ok := MustCompile(t, peermetadata.HTTP(testOptions), "n", ParseJSON(t, &structpb.Struct{}, baggageConfig)).(filter.Responder); ok {
 		t.Error("a proxy that knows nothing of itself answers with empty baggage")
 	}
 }

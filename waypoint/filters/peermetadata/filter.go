@@ -48,18 +48,18 @@ type Options struct {
 
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	told := &peers{}
-	return filter.Of(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
-		f := &httpFilter{Named: name, options: o, told: told}
-		r := reader{fields: c.GetFields()}
-		f.discover = r.methods("downstream_discovery", workloadDiscovery, baggage)
-		r.methods("upstream_discovery", workloadDiscovery, "upstream_filter_state")
-		f.answer = len(r.methods("downstream_propagation", baggage)) > 0 && o.Baggage != ""
-		f.tell = len(r.methods("upstream_propagation", baggage)) > 0 && o.Baggage != ""
-		f.shared = r.field("shared_with_upstream").GetBoolValue()
-		f.Noted = r.rest()
-		if f.answer {
-			return answering{f}, nil
+	cache := &baggageCache{}
+	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
+		f := &httpFilter{Named: name, options: o, baggageCache: cache}
+		r := configReader{fields: c.GetFields()}
+		f.discoveryMethods = r.methods("downstream_discovery", methodWorkloadDiscovery, methodBaggage)
+		r.methods("upstream_discovery", methodWorkloadDiscovery, "upstream_filter_state")
+		f.propagateDownstream = len(r.methods("downstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.propagateUpstream = len(r.methods("upstream_propagation", methodBaggage)) > 0 && o.Baggage != ""
+		f.sharedWithUpstream = r.field("shared_with_upstream").GetBoolValue()
+		f.NoteList = r.collectNotes()
+		if f.propagateDownstream {
+			return responseBaggageFilter{f}, nil
 		}
 		return f, nil
 	})
@@ -67,30 +67,30 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 
 // MetadataExchange returns the compiler of the network filter istio.metadata_exchange.
 func MetadataExchange(o Options) filter.Compiler[filter.Network] {
-	return filter.Of(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
-		r := reader{fields: c.GetFields()}
+	return filter.NewCompiler(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
+		r := configReader{fields: c.GetFields()}
 		r.field("protocol")
-		on := r.field("enable_discovery").GetBoolValue()
-		return &networkFilter{Named: name, options: o, discover: on, Noted: r.rest()}, nil
+		enabled := r.field("enable_discovery").GetBoolValue()
+		return &networkFilter{Named: name, options: o, discoveryEnabled: enabled, NoteList: r.collectNotes()}, nil
 	})
 }
 
 // The methods by which peers are found and told.
 const (
-	workloadDiscovery = "workload_discovery"
-	baggage           = "baggage"
+	methodWorkloadDiscovery = "workload_discovery"
+	methodBaggage           = "baggage"
 )
 
 // reader takes fields out of a TypedStruct, whose names are in either of the two forms that protobuf has in JSON.
-type reader struct {
-	fields map[string]*structpb.Value
-	taken  []string
-	notes  []string
+type configReader struct {
+	fields   map[string]*structpb.Value
+	consumed []string
+	notes    []string
 }
 
-func (r *reader) field(name string) *structpb.Value {
+func (r *configReader) field(name string) *structpb.Value {
 	camel := camelCase(name)
-	r.taken = append(r.taken, name, camel)
+	r.consumed = append(r.consumed, name, camel)
 	if v := r.fields[name]; v != nil {
 		return v
 	}
@@ -98,7 +98,7 @@ func (r *reader) field(name string) *structpb.Value {
 }
 
 // methods returns which of the known methods a list has, in its order, and notes the others.
-func (r *reader) methods(name string, known ...string) (list []string) {
+func (r *configReader) methods(name string, known ...string) (list []string) {
 	for i, method := range r.field(name).GetListValue().GetValues() {
 		for kind := range method.GetStructValue().GetFields() {
 			if j := slices.IndexFunc(known, func(k string) bool { return kind == k || kind == camelCase(k) }); j >= 0 {
@@ -112,9 +112,9 @@ func (r *reader) methods(name string, known ...string) (list []string) {
 }
 
 // rest are the notes, with the fields that nobody asked for.
-func (r *reader) rest() []string {
+func (r *configReader) collectNotes() []string {
 	for name := range r.fields {
-		if !slices.Contains(r.taken, name) {
+		if !slices.Contains(r.consumed, name) {
 			r.notes = append(r.notes, name+": not supported")
 		}
 	}
@@ -132,39 +132,39 @@ func camelCase(name string) string {
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
-	options      Options
-	told         *peers
-	discover     []string
-	shared       bool
-	answer, tell bool
+	filter.NoteList
+	options                                Options
+	baggageCache                           *baggageCache
+	discoveryMethods                       []string
+	sharedWithUpstream                     bool
+	propagateDownstream, propagateUpstream bool
 }
 
 // Request finds the client.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if len(f.discover) > 0 {
-		x.Record.Source = f.find(x)
-		if f.shared && x.Request.Method == http.MethodConnect { // then the connection is this request's alone
+	if len(f.discoveryMethods) > 0 {
+		x.Record.Source = f.findPeer(x)
+		if f.sharedWithUpstream && x.Request.Method == http.MethodConnect { // then the connection is this request's alone
 			x.Conn.Peer = x.Record.Source
 		}
 	}
-	if f.tell {
+	if f.propagateUpstream {
 		x.Request.Fields.Set(header.Baggage, f.options.Baggage)
 	}
 	return filter.Continue
 }
 
-func (f *httpFilter) find(x *filter.Exchange) *telemetry.Peer {
+func (f *httpFilter) findPeer(x *filter.Exchange) *telemetry.Peer {
 	network, ok := x.Request.Get("x-forwarded-network")
-	elsewhere := ok && network != f.options.Network
-	for _, method := range f.discover {
+	otherNetwork := ok && network != f.options.Network
+	for _, method := range f.discoveryMethods {
 		var peer *telemetry.Peer
 		switch {
-		case method == baggage:
-			if said, ok := x.Request.Get(baggage); ok {
-				peer = f.told.of(said)
+		case method == methodBaggage:
+			if value, ok := x.Request.Get(methodBaggage); ok {
+				peer = f.baggageCache.lookup(value)
 			}
-		case elsewhere:
+		case otherNetwork:
 		case x.Record.Source != nil: // the owner of the connection has found it already
 			peer = x.Record.Source
 		default:
@@ -178,23 +178,23 @@ func (f *httpFilter) find(x *filter.Exchange) *telemetry.Peer {
 }
 
 // answering is the filter when it says in answers who this proxy is.
-type answering struct{ *httpFilter }
+type responseBaggageFilter struct{ *httpFilter }
 
 // Response adds the header.
-func (f answering) Response(x *filter.Exchange) {
+func (f responseBaggageFilter) Response(x *filter.Exchange) {
 	x.Response.Fields.Set(header.Baggage, f.options.Baggage)
 }
 
 type networkFilter struct {
 	filter.Named
-	filter.Noted
-	options  Options
-	discover bool
+	filter.NoteList
+	options          Options
+	discoveryEnabled bool
 }
 
 // Connect finds the client. It denies nobody.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
-	if f.discover && c.Peer == nil {
+	if f.discoveryEnabled && c.Peer == nil {
 		c.Peer = f.options.Peer(c.Remote.Addr().Unmap())
 	}
 	return nil

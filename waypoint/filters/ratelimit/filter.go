@@ -42,35 +42,35 @@ import (
 )
 
 // HTTP returns the compiler.
-func HTTP(parts deps.Parts) filter.Compiler[filter.HTTP] {
-	o := parts.WithDefaults()
-	out := filter.Of(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
-	return filter.WithRoutes(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
+func HTTP(deps deps.Deps) filter.Compiler[filter.HTTP] {
+	o := deps.WithDefaults()
+	out := filter.NewCompiler(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
+	return filter.WithPerRoute(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // defaultTimeout is Envoy's for a call to the service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Parts) (filter.HTTP, error) {
+func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Deps) (filter.HTTP, error) {
 	f := &httpFilter{
-		Parts: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: xdsvalue.Duration(c.GetTimeout(), defaultTimeout),
-		enabled: callout.NewShare(c.GetFilterEnabled(), callout.All), enforced: callout.NewShare(c.GetFilterEnforced(), callout.All),
+		Deps: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requestType: c.GetRequestType(), timeout: xdsvalue.Duration(c.GetTimeout(), defaultTimeout),
+		enabled: callout.RuntimeFraction(c.GetFilterEnabled(), callout.AllRequests), enforced: callout.RuntimeFraction(c.GetFilterEnforced(), callout.AllRequests),
 		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
-		tellLimit: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, retryAfter: c.GetEnableRetryAfterHeader(),
-		mark: !c.GetDisableXEnvoyRatelimitedHeader(), namespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"), prefix: c.GetStatPrefix(),
+		sendLimitHeaders: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, sendRetryAfter: c.GetEnableRetryAfterHeader(),
+		sendLimitedHeader: !c.GetDisableXEnvoyRatelimitedHeader(), metadataNamespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"), statPrefix: c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
-		f.deny = callout.All
+		f.failureModeDeny = callout.AllRequests
 	}
-	f.deny = callout.NewShare(c.GetFailureModeDenyPercent(), f.deny)
+	f.failureModeDeny = callout.RuntimeFraction(c.GetFailureModeDenyPercent(), f.failureModeDeny)
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
 		f.status = int(code)
 	}
 	if c.GetRateLimitedAsResourceExhausted() {
-		f.grpc = telemetry.GRPC(8)
+		f.grpcStatus = telemetry.GRPC(8)
 	}
-	if f.prefix != "" {
-		f.prefix += "."
+	if f.statPrefix != "" {
+		f.statPrefix += "."
 	}
 	if v := c.GetRateLimitService().GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("rate_limit_service.transport_api_version: must be V3, not %v", v)
@@ -79,137 +79,137 @@ func compile(name filter.Named, c *limitv3.RateLimit, o *deps.Parts) (filter.HTT
 	if f.service, err = rpc.NewService(c.GetRateLimitService().GetGrpcService()); err != nil {
 		return nil, fmt.Errorf("rate_limit_service.grpc_service.%w", err)
 	}
-	if f.limits, f.Noted, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes); err != nil {
+	if f.rateLimits, f.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes); err != nil {
 		return nil, err
 	}
 	var notes []string
-	f.answer, notes, err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o.Routes)
-	f.Noted = append(f.Noted, notes...)
+	f.responseHeaders, notes, err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o.Routes)
+	f.NoteList = append(f.NoteList, notes...)
 	return f, err
 }
 
 // perRoute is a RateLimitPerRoute.
 type perRoute struct {
-	filter.Noted
+	filter.NoteList
 	domain     string // "": the filter's
-	limits     []route.RateLimit
-	hostLimits route.HostLimits
+	rateLimits []route.RateLimit
+	hostLimits route.HostLimitMode
 }
 
-func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Parts) (any, error) {
+func compileRoute(c *limitv3.RateLimitPerRoute, o *deps.Deps) (any, error) {
 	r := &perRoute{domain: c.GetDomain()}
 	switch c.GetVhRateLimits() {
 	case limitv3.RateLimitPerRoute_INCLUDE:
-		r.hostLimits = route.HostLimitsToo
+		r.hostLimits = route.HostLimitsInclude
 	case limitv3.RateLimitPerRoute_IGNORE:
-		r.hostLimits = route.NoHostLimits
+		r.hostLimits = route.HostLimitsIgnore
 	}
 	var err error
-	r.limits, r.Noted, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
+	r.rateLimits, r.NoteList, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
 	return r, err
 }
 
 type httpFilter struct {
-	*deps.Parts
+	*deps.Deps
 	filter.Named
-	filter.Noted
+	filter.NoteList
 	service *rpc.Service
 	timeout time.Duration // 0: none
 
-	domain   string
-	stage    uint32
-	requests string            // request_type
-	limits   []route.RateLimit // rate_limits of the filter; none: those of the route
+	domain      string
+	stage       uint32
+	requestType string            // request_type
+	rateLimits  []route.RateLimit // rate_limits of the filter; none: those of the route
 
-	enabled, enforced, deny callout.Share
+	enabled, enforced, failureModeDeny callout.Fraction
 
-	status, errorStatus         int
-	grpc                        telemetry.GRPCStatus
-	answer                      route.HeaderOps // response_headers_to_add
-	mark, tellLimit, retryAfter bool
-	namespace, prefix           string
+	status, errorStatus                                 int
+	grpcStatus                                          telemetry.GRPCStatus
+	responseHeaders                                     route.HeaderOps // response_headers_to_add
+	sendLimitedHeader, sendLimitHeaders, sendRetryAfter bool
+	metadataNamespace, statPrefix                       string
 
-	open atomic.Int64 // calls for requests that are over
+	streamDoneCalls atomic.Int64 // calls for requests that are over
 }
 
 // kept is what the filter remembers of a request until it is over.
-type kept struct {
-	headers []string // for the response: name, value, name, value
-	later   bool     // there are limits that count the request when it is over
+type requestState struct {
+	headers             []string // for the response: name, value, name, value
+	hasStreamDoneLimits bool     // there are limits that count the request when it is over
 }
 
 // Request asks the service.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if !f.enabled.Hits() || !f.concerns(x) {
+	if !f.enabled.Sample() || !f.matchesRequestType(x) {
 		return filter.Continue
 	}
-	q := f.describe(x, false)
-	if q.later {
-		x.SetLocal(f, &kept{later: true})
+	q := f.buildQuery(x, false)
+	if q.hasOtherPhase {
+		x.SetLocal(f, &requestState{hasStreamDoneLimits: true})
 	}
 	if len(q.descriptors) == 0 {
 		return filter.Continue
 	}
-	a, err := f.ask(x, q.message(x))
-	if errors.Is(err, callout.ErrGone) {
+	a, err := f.callService(x, q.toProto(x))
+	if errors.Is(err, callout.ErrAborted) {
 		x.SetLocal(f, nil)
 		return filter.Abandon
 	}
-	f.note(err)
+	f.recordCallResult(err)
 	if err != nil {
-		f.count("error", q.cluster)
-		if f.deny.Hits() {
+		f.incCounter("error", q.cluster)
+		if f.failureModeDeny.Sample() {
 			return x.Reply(filter.Reply{Status: f.errorStatus, Details: "rate_limiter_error", Flag: telemetry.FlagRateLimitServiceError,
-				Cause: failures.RateLimitService, Why: err.Error()})
+				Cause: failures.RateLimitService, Reason: err.Error()})
 		}
-		f.count("failure_mode_allowed", q.cluster)
+		f.incCounter("failure_mode_allowed", q.cluster)
 		return filter.Continue
 	}
-	x.Metadata.Merge(f.namespace, a.GetDynamicMetadata())
-	over := a.GetOverallCode() == servicev3.RateLimitResponse_OVER_LIMIT
-	headers := f.headers(a, q.descriptors, over)
-	if !over {
-		f.count("ok", q.cluster)
+	x.Metadata.Merge(f.metadataNamespace, a.GetDynamicMetadata())
+	overLimit := a.GetOverallCode() == servicev3.RateLimitResponse_OVER_LIMIT
+	headers := f.headersToAdd(a, q.descriptors, overLimit)
+	if !overLimit {
+		f.incCounter("ok", q.cluster)
 	} else {
-		f.count("over_limit", q.cluster)
-		if f.enforced.Hits() {
-			return f.refuse(x, a, headers)
+		f.incCounter("over_limit", q.cluster)
+		if f.enforced.Sample() {
+			return f.replyOverLimit(x, a, headers)
 		}
 	}
 	for _, h := range a.GetRequestHeadersToAdd() {
-		if name := strings.ToLower(h.GetKey()); callout.Sendable(name, callout.Text(h)) {
-			x.Request.Fields.Append(name, callout.Text(h))
+		if name := strings.ToLower(h.GetKey()); callout.CanSendHeader(name, callout.HeaderValue(h)) {
+			x.Request.Fields.Append(name, callout.HeaderValue(h))
 		}
 	}
 	if len(headers) > 0 {
-		x.SetLocal(f, &kept{headers, q.later})
+		x.SetLocal(f, &requestState{headers, q.hasOtherPhase})
 	}
 	return filter.Continue
 }
 
 // concerns applies request_type. A request is internal by a header that no client of a waypoint can set.
-func (f *httpFilter) concerns(x *filter.Exchange) bool {
-	if f.requests == "" || f.requests == "both" {
+func (f *httpFilter) matchesRequestType(x *filter.Exchange) bool {
+	if f.requestType == "" || f.requestType == "both" {
 		return true
 	}
 	v, _ := x.Request.Get("x-envoy-internal")
-	return (v == "true") == (f.requests == "internal")
+	return (v == "true") == (f.requestType == "internal")
 }
 
-func (f *httpFilter) refuse(x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string) filter.Action {
-	headers = append(headers, f.answer.List(x.Record)...)
-	if f.retryAfter && f.status == http.StatusTooManyRequests {
-		headers = callout.RetryAfter(headers, untilReset(a))
+func (f *httpFilter) replyOverLimit(x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string) filter.Action {
+	headers = append(headers, f.responseHeaders.HeaderPairs(x.Record)...)
+	if f.sendRetryAfter && f.status == http.StatusTooManyRequests {
+		headers = callout.AppendRetryAfter(headers, secondsUntilReset(a))
 	}
 	return x.Reply(filter.Reply{
-		Status: f.status, GRPC: f.grpc, Body: string(a.GetRawBody()), Details: "request_rate_limited",
+		Status: f.status, GRPCStatus: f.grpcStatus, Body: string(a.GetRawBody()), Details: "request_rate_limited",
 		Flag: telemetry.FlagRateLimited, Headers: headers, Cause: failures.RateLimited,
 	})
 }
 
 // Response adds the headers of the service's answer.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	k, ok := x.Local(f).(*kept)
+	k, ok := x.Local(f).(*requestState)
 	if !ok {
 		return
 	}
@@ -220,14 +220,14 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 
 // Finish counts what is counted when a request is over.
 func (f *httpFilter) Finish(x *filter.Exchange) {
-	k, ok := x.Local(f).(*kept)
+	k, ok := x.Local(f).(*requestState)
 	x.SetLocal(f, nil)
-	if ok && k.later {
-		f.settle(x)
+	if ok && k.hasStreamDoneLimits {
+		f.reportStreamDone(x)
 	}
 }
 
 // count counts under Envoy's names: by the cluster that the request would go to.
-func (f *httpFilter) count(what, cluster string) {
-	f.Stats.Counter("cluster.{cluster_name}.ratelimit."+f.prefix+what, cluster).Inc()
+func (f *httpFilter) incCounter(name, cluster string) {
+	f.Stats.Counter("cluster.{cluster_name}.ratelimit."+f.statPrefix+name, cluster).Inc()
 }

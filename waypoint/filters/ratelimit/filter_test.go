@@ -34,22 +34,22 @@ import (
 )
 
 // service is a rate limit service over real gRPC. It answers what a test says, in protobuf JSON.
-type service struct {
+type fakeService struct {
 	servicev3.UnimplementedRateLimitServiceServer
-	mu     sync.Mutex
-	answer string
-	err    error
-	hang   chan struct{} // not nil: closed when a call hangs
-	asked  []*servicev3.RateLimitRequest
-	head   metadata.MD
-	calls  chan struct{}
+	mu           sync.Mutex
+	responseJSON string
+	err          error
+	hang         chan struct{} // not nil: closed when a call hangs
+	requests     []*servicev3.RateLimitRequest
+	lastMetadata metadata.MD
+	calls        chan struct{}
 }
 
-func (s *service) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+func (s *fakeService) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
 	s.mu.Lock()
-	s.asked = append(s.asked, q)
-	s.head, _ = metadata.FromIncomingContext(ctx)
-	answer, err, hang := s.answer, s.err, s.hang
+	s.requests = append(s.requests, q)
+	s.lastMetadata, _ = metadata.FromIncomingContext(ctx)
+	response, err, hang := s.responseJSON, s.err, s.hang
 	s.mu.Unlock()
 	s.calls <- struct{}{}
 	if hang != nil {
@@ -59,34 +59,36 @@ func (s *service) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitReq
 	}
 	a := &servicev3.RateLimitResponse{}
 	if err == nil {
-		err = protojson.Unmarshal([]byte(answer), a)
+		err = protojson.Unmarshal([]byte(response), a)
 	}
 	return a, err
 }
 
 // set changes what the service does.
-func (s *service) set(change func(s *service)) {
+func (s *fakeService) update(change func(s *fakeService)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(s)
 }
 
-func (s *service) says(answer string) { s.set(func(s *service) { s.answer, s.err = answer, nil }) }
+func (s *fakeService) setResponse(response string) {
+	s.update(func(s *fakeService) { s.responseJSON, s.err = response, nil })
+}
 
 // count is how many questions there were.
-func (s *service) count() (n int) {
-	s.set(func(s *service) { n = len(s.asked) })
+func (s *fakeService) requestCount() (n int) {
+	s.update(func(s *fakeService) { n = len(s.requests) })
 	return n
 }
 
 // last is the last question, in one line.
-func (s *service) last() string {
+func (s *fakeService) lastRequest() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.asked) == 0 {
+	if len(s.requests) == 0 {
 		return ""
 	}
-	q := s.asked[len(s.asked)-1]
+	q := s.requests[len(s.requests)-1]
 	out := []string{q.GetDomain()}
 	for _, d := range q.GetDescriptors() {
 		for _, e := range d.GetEntries() {
@@ -100,23 +102,23 @@ func (s *service) last() string {
 }
 
 // world has the service, and cluster "limits" that leads to it.
-type world struct {
-	t     *testing.T
-	s     *service
-	c     filter.Compiler[filter.HTTP]
-	stats *metrics.Stats
+type fixture struct {
+	t        *testing.T
+	service  *fakeService
+	compiler filter.Compiler[filter.HTTP]
+	stats    *metrics.Stats
 }
 
 const filterName = "envoy.filters.http.ratelimit"
 
-func newWorld(t *testing.T) *world {
-	w := &world{t: t, s: &service{answer: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)}, stats: metrics.NewStats()}
+func newFixture(t *testing.T) *fixture {
+	w := &fixture{t: t, service: &fakeService{responseJSON: `{"overall_code":"OK"}`, calls: make(chan struct{}, 100)}, stats: metrics.NewStats()}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	server := grpc.NewServer()
-	servicev3.RegisterRateLimitServiceServer(server, w.s)
+	servicev3.RegisterRateLimitServiceServer(server, w.service)
 	go func() { _ = server.Serve(l) }() // ends with Stop
 	t.Cleanup(server.Stop)
 
@@ -124,48 +126,48 @@ func newWorld(t *testing.T) *world {
 	t.Cleanup(clusters.Close)
 	const any = 1 << 30
 	to := func(name, addr string, p compiled.Protocol) *compiled.Cluster {
-		return &compiled.Cluster{Name: name, Protocol: p, Limits: compiled.CircuitBreakers{MaxConnections: any, MaxPending: any, MaxRequests: any, MaxRetries: any},
-			Endpoints: []*compiled.Endpoint{{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
+		return &compiled.Cluster{Name: name, Protocol: p, CircuitBreakers: compiled.CircuitBreakers{MaxConnections: any, MaxPending: any, MaxRequests: any, MaxRetries: any},
+			Endpoints: []*compiled.Endpoint{{Key: addr, DisplayName: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []compiled.Hop{{Dial: addr}}}}}
 	}
-	clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{
+	clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{
 		"outbound|8081||limits.shop": to("outbound|8081||limits.shop", l.Addr().String(), compiled.UpstreamHTTP2),
 		"http1":                      to("http1", l.Addr().String(), compiled.UpstreamHTTP1), "closed": to("closed", "127.0.0.1:1", compiled.UpstreamHTTP2),
 		"shop": to("shop", "127.0.0.1:1", compiled.UpstreamHTTP1),
 	}})
-	w.c = HTTP(deps.Parts{Stats: w.stats, Clusters: clusters, Routes: route.Options{Node: "waypoint.shop"}})
+	w.compiler = HTTP(deps.Deps{Stats: w.stats, Clusters: clusters, Routes: route.Options{NodeCluster: "waypoint.shop"}})
 	return w
 }
 
 // filter builds one that asks a cluster; its timeout is long, as nothing here depends on speed.
-func (w *world) filter(cluster, config string) filter.HTTP {
+func (w *fixture) buildFilter(cluster, config string) filter.HTTP {
 	w.t.Helper()
 	if config != "" {
 		config = "," + config
 	}
-	return Build(w.t, w.c, filterName, Parse(w.t, &limitv3.RateLimit{}, `{"domain":"shop","timeout":"60s","rate_limit_service":{"transport_api_version":"V3",
+	return MustCompile(w.t, w.compiler, filterName, ParseJSON(w.t, &limitv3.RateLimit{}, `{"domain":"shop","timeout":"60s","rate_limit_service":{"transport_api_version":"V3",
 		"grpc_service":{"envoy_grpc":{"cluster_name":"`+cluster+`"},"initial_metadata":[{"key":"X-Token","value":"t"}]}}`+config+`}`))
 }
 
-const limits = "outbound|8081||limits.shop"
+const serviceCluster = "outbound|8081||limits.shop"
 
 // request is one on a route whose rate_limits are given.
-func (w *world) request(rateLimits string, headers ...string) *filter.Exchange {
+func (w *fixture) newRequest(rateLimits string, headers ...string) *filter.Exchange {
 	w.t.Helper()
-	rc := Parse(w.t, &routev3.RouteConfiguration{}, `{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
+	rc := ParseJSON(w.t, &routev3.RouteConfiguration{}, `{"virtual_hosts":[{"name":"v","domains":["*"],"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"host"}}]}],
 		"routes":[{"match":{"prefix":"/"},"route":{"cluster":"shop","rate_limits":`+rateLimits+`}}]}]}`)
-	routes, notes, err := route.Compile(rc, route.Options{Node: "waypoint.shop"})
+	routes, notes, err := route.Compile(rc, route.Options{NodeCluster: "waypoint.shop"})
 	if err != nil || len(notes) > 0 {
 		w.t.Fatal(err, notes)
 	}
 	x := New("GET", "/", headers...)
-	LifeOf(x).To, LifeOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
+	CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster = routes.VirtualHosts[0].Routes[0], "shop"
 	return x
 }
 
-const user = `[{"actions":[{"request_headers":{"header_name":"x-user","descriptor_key":"user"}},{"source_cluster":{}}]}]`
+const perUserLimits = `[{"actions":[{"request_headers":{"header_name":"x-user","descriptor_key":"user"}},{"source_cluster":{}}]}]`
 
 // answerOf runs a request through the filter: the reply, nil if it went on, and the headers that the response gets.
-func answerOf(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
+func runFilter(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
 	var r *filter.Reply
 	if f.Request(x) == filter.Stop {
 		reply := x.TakeReply()
@@ -182,7 +184,7 @@ func answerOf(f filter.HTTP, x *filter.Exchange) (*filter.Reply, string) {
 	return r, strings.Join(list, " ")
 }
 
-func (w *world) counts(want map[string]uint64) {
+func (w *fixture) expectCounters(want map[string]uint64) {
 	w.t.Helper()
 	for name, n := range want {
 		if got, _ := w.stats.Lookup("cluster.shop.ratelimit." + name); got != n {
@@ -192,21 +194,21 @@ func (w *world) counts(want map[string]uint64) {
 }
 
 func TestAllowed(t *testing.T) {
-	w := newWorld(t)
-	f := w.filter(limits, "")
-	w.s.says(`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
+	w := newFixture(t)
+	f := w.buildFilter(serviceCluster, "")
+	w.service.setResponse(`{"overall_code":"OK","request_headers_to_add":[{"key":"X-Plan","value":"gold"},{"key":"transfer-encoding","value":"chunked"}],
 		"response_headers_to_add":[{"key":"x-left","value":"7"},{"key":"content-length","value":"9"}],"dynamic_metadata":{"plan":"gold"}}`)
-	x := w.request(user, "x-user: joe")
-	x.State.Set(hitsKey, "4", filter.NotShared)
-	r, headers := answerOf(f, x)
+	x := w.newRequest(perUserLimits, "x-user: joe")
+	x.State.Set(hitsAddendKey, "4", filter.NotShared)
+	r, headers := runFilter(f, x)
 	if r != nil || headers != "x-left 7" {
 		t.Errorf("%+v, headers %s", r, headers)
 	}
-	if got := w.s.last(); got != "shop user=joe source_cluster=waypoint.shop hits 4" {
+	if got := w.service.lastRequest(); got != "shop user=joe source_cluster=waypoint.shop hits 4" {
 		t.Errorf("asked %s", got)
 	}
 	var head metadata.MD
-	w.s.set(func(s *service) { head = s.head })
+	w.service.update(func(s *fakeService) { head = s.lastMetadata })
 	if a, m := head[":authority"], head["x-token"]; a[0] != "limits.shop" || m[0] != "t" {
 		t.Errorf("authority %q, metadata %q", a, m)
 	}
@@ -214,159 +216,159 @@ func TestAllowed(t *testing.T) {
 	if _, framed := x.Request.Get("transfer-encoding"); plan != "gold" || framed || x.Metadata.Get(filterName, "plan").GetStringValue() != "gold" {
 		t.Errorf("x-plan %q, transfer-encoding %v, metadata %v", plan, framed, x.Metadata.Struct(filterName))
 	}
-	w.counts(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
+	w.expectCounters(map[string]uint64{"ok": 1, "over_limit": 0, "error": 0})
 
-	if r, _ := answerOf(f, w.request(user)); r != nil || w.s.count() != 1 {
+	if r, _ := runFilter(f, w.newRequest(perUserLimits)); r != nil || w.service.requestCount() != 1 {
 		t.Error("the service was asked about a request that no limit describes")
 	}
-	x = w.request(user, "x-user: joe")
-	LifeOf(x).To, LifeOf(x).Cluster = nil, ""
-	if r, _ := answerOf(f, x); r != nil || w.s.count() != 1 {
+	x = w.newRequest(perUserLimits, "x-user: joe")
+	CallbacksOf(x).MatchedRoute, CallbacksOf(x).Cluster = nil, ""
+	if r, _ := runFilter(f, x); r != nil || w.service.requestCount() != 1 {
 		t.Error("the service was asked about a request without a route")
 	}
 }
 
-const overLimit = `{"overall_code":"OVER_LIMIT","raw_body":"c2xvd2Vy","response_headers_to_add":[{"key":"content-type","value":"text/x"}],"statuses":[
+const overLimitResponse = `{"overall_code":"OVER_LIMIT","raw_body":"c2xvd2Vy","response_headers_to_add":[{"key":"content-type","value":"text/x"}],"statuses":[
 	{"code":"OK","current_limit":{"requests_per_unit":100,"unit":"HOUR"},"limit_remaining":9},
 	{"code":"OVER_LIMIT","current_limit":{"requests_per_unit":10,"unit":"SECOND","name":"per user"},"duration_until_reset":"0.5s"}]}`
 
 func TestOverLimit(t *testing.T) {
-	w := newWorld(t)
-	w.s.says(overLimit)
-	r, headers := answerOf(w.filter(limits, ""), w.request(user, "x-user: joe"))
+	w := newFixture(t)
+	w.service.setResponse(overLimitResponse)
+	r, headers := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe"))
 	if r == nil || r.Status != 429 || r.Body != "slower" || r.Details != "request_rate_limited" || r.Flag != telemetry.FlagRateLimited {
 		t.Fatalf("%+v", r)
 	}
 	if headers != "content-type text/x x-envoy-ratelimited true" {
 		t.Error(headers)
 	}
-	w.counts(map[string]uint64{"over_limit": 1})
+	w.expectCounters(map[string]uint64{"over_limit": 1})
 
-	r, headers = answerOf(w.filter(limits, `"rate_limited_status":{"code":503},"rate_limited_as_resource_exhausted":true,"disable_x_envoy_ratelimited_header":true,
+	r, headers = runFilter(w.buildFilter(serviceCluster, `"rate_limited_status":{"code":503},"rate_limited_as_resource_exhausted":true,"disable_x_envoy_ratelimited_header":true,
 		"enable_x_ratelimit_headers":"DRAFT_VERSION_03","stat_prefix":"mine","response_headers_to_add":[{"header":{"key":"x-why","value":"%REQ(x-user)%"}}]`),
-		w.request(user, "x-user: joe"))
-	if code, _ := r.GRPC.Code(); r.Status != 503 || code != 8 {
+		w.newRequest(perUserLimits, "x-user: joe"))
+	if code, _ := r.GRPCStatus.Code(); r.Status != 503 || code != 8 {
 		t.Errorf("%+v", r)
 	}
 	if want := `content-type text/x x-ratelimit-limit 10, 100;w=3600, 10;w=1;name="per user" x-ratelimit-remaining 0 x-ratelimit-reset 0 x-why joe`; headers != want {
 		t.Errorf("headers %s\nwant    %s", headers, want)
 	}
-	w.counts(map[string]uint64{"mine.over_limit": 1})
+	w.expectCounters(map[string]uint64{"mine.over_limit": 1})
 
-	if r, headers = answerOf(w.filter(limits, `"enable_retry_after_header":true`), w.request(user, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
+	if r, headers = runFilter(w.buildFilter(serviceCluster, `"enable_retry_after_header":true`), w.newRequest(perUserLimits, "x-user: joe")); r == nil || !strings.HasSuffix(headers, "retry-after 1") {
 		t.Error(headers)
 	}
-	if r, headers = answerOf(w.filter(limits, `"filter_enforced":{"default_value":{}}`), w.request(user, "x-user: joe")); r != nil || !strings.Contains(headers, "x-envoy-ratelimited true") {
+	if r, headers = runFilter(w.buildFilter(serviceCluster, `"filter_enforced":{"default_value":{}}`), w.newRequest(perUserLimits, "x-user: joe")); r != nil || !strings.Contains(headers, "x-envoy-ratelimited true") {
 		t.Errorf("not enforced: %+v, %s", r, headers)
 	}
-	n := w.s.count()
-	if r, _ = answerOf(w.filter(limits, `"filter_enabled":{"default_value":{}}`), w.request(user, "x-user: joe")); r != nil || w.s.count() != n {
+	n := w.service.requestCount()
+	if r, _ = runFilter(w.buildFilter(serviceCluster, `"filter_enabled":{"default_value":{}}`), w.newRequest(perUserLimits, "x-user: joe")); r != nil || w.service.requestCount() != n {
 		t.Errorf("not enabled: %+v", r)
 	}
-	if r, _ = answerOf(w.filter(limits, `"request_type":"internal"`), w.request(user, "x-user: joe")); r != nil {
+	if r, _ = runFilter(w.buildFilter(serviceCluster, `"request_type":"internal"`), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 		t.Errorf("for internal requests only: %+v", r)
 	}
 }
 
-func TestNoAnswer(t *testing.T) {
-	w := newWorld(t)
-	w.s.set(func(s *service) { s.err = status.Error(codes.Internal, "broken") })
-	for _, to := range []string{limits, "closed", "http1", "not there"} {
-		if r, _ := answerOf(w.filter(to, ""), w.request(user, "x-user: joe")); r != nil {
+func TestServiceFailure(t *testing.T) {
+	w := newFixture(t)
+	w.service.update(func(s *fakeService) { s.err = status.Error(codes.Internal, "broken") })
+	for _, to := range []string{serviceCluster, "closed", "http1", "not there"} {
+		if r, _ := runFilter(w.buildFilter(to, ""), w.newRequest(perUserLimits, "x-user: joe")); r != nil {
 			t.Errorf("%s: %+v", to, r)
 		}
-		r, headers := answerOf(w.filter(to, `"failure_mode_deny":true`), w.request(user, "x-user: joe"))
+		r, headers := runFilter(w.buildFilter(to, `"failure_mode_deny":true`), w.newRequest(perUserLimits, "x-user: joe"))
 		if r == nil || r.Status != 500 || r.Body != "" || headers != "" || r.Details != "rate_limiter_error" || r.Flag != telemetry.FlagRateLimitServiceError {
 			t.Errorf("%s: %+v %s", to, r, headers)
 		}
 	}
-	w.counts(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
-	if r, _ := answerOf(w.filter(limits, `"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`), w.request(user, "x-user: joe")); r == nil || r.Status != 503 {
+	w.expectCounters(map[string]uint64{"error": 8, "failure_mode_allowed": 4})
+	if r, _ := runFilter(w.buildFilter(serviceCluster, `"failure_mode_deny_percent":{"default_value":{"numerator":100}},"status_on_error":{"code":503}`), w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Status != 503 {
 		t.Errorf("%+v", r)
 	}
 	// The service is well again, and asked at once.
-	w.s.says(overLimit)
-	if r, _ := answerOf(w.filter(limits, ""), w.request(user, "x-user: joe")); r == nil {
+	w.service.setResponse(overLimitResponse)
+	if r, _ := runFilter(w.buildFilter(serviceCluster, ""), w.newRequest(perUserLimits, "x-user: joe")); r == nil {
 		t.Error("not limited")
 	}
 }
 
 func TestTimeout(t *testing.T) {
-	w := newWorld(t)
-	w.s.set(func(s *service) { s.hang = make(chan struct{}) })
-	f := w.filter(limits, `"failure_mode_deny":true`).(*httpFilter)
+	w := newFixture(t)
+	w.service.update(func(s *fakeService) { s.hang = make(chan struct{}) })
+	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`).(*httpFilter)
 	f.timeout = time.Millisecond // the call may not even get there
-	if r, _ := answerOf(f, w.request(user, "x-user: joe")); r == nil || r.Details != "rate_limiter_error" {
+	if r, _ := runFilter(f, w.newRequest(perUserLimits, "x-user: joe")); r == nil || r.Details != "rate_limiter_error" {
 		t.Errorf("%+v", r)
 	}
 }
 
-func TestClientLeaves(t *testing.T) {
-	w := newWorld(t)
+func TestClientDisconnectsDuringCall(t *testing.T) {
+	w := newFixture(t)
 	hang := make(chan struct{})
-	w.s.set(func(s *service) { s.hang = hang })
-	x := w.request(user, "x-user: joe")
-	LifeOf(x).Leaves = hang
-	f := w.filter(limits, `"failure_mode_deny":true`)
-	if r, _ := answerOf(f, x); r != nil {
+	w.service.update(func(s *fakeService) { s.hang = hang })
+	x := w.newRequest(perUserLimits, "x-user: joe")
+	CallbacksOf(x).Abort = hang
+	f := w.buildFilter(serviceCluster, `"failure_mode_deny":true`)
+	if r, _ := runFilter(f, x); r != nil {
 		t.Errorf("%+v", r)
 	}
-	w.counts(map[string]uint64{"error": 0})
-	LifeOf(x).Left = true
-	if _, err := f.(*httpFilter).ask(x, &servicev3.RateLimitRequest{}); !errors.Is(err, callout.ErrGone) {
+	w.expectCounters(map[string]uint64{"error": 0})
+	CallbacksOf(x).Aborted = true
+	if _, err := f.(*httpFilter).callService(x, &servicev3.RateLimitRequest{}); !errors.Is(err, callout.ErrAborted) {
 		t.Error(err)
 	}
 }
 
-func TestWhichLimitsHold(t *testing.T) {
-	w := newWorld(t)
-	const own, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`, `[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
+func TestRateLimitPrecedence(t *testing.T) {
+	w := newFixture(t)
+	const filterLimits, staged = `"rate_limits":[{"actions":[{"generic_key":{"descriptor_value":"filter"}}]}]`, `[{"stage":2,"actions":[{"generic_key":{"descriptor_value":"route"}}]}]`
 	for _, c := range []struct{ filter, route, limits, want string }{
 		{``, ``, `[]`, "shop generic_key=host"},
 		{``, ``, staged, ""},
 		{`"stage":2`, ``, staged, "shop generic_key=route"},
 		{``, `{"vh_rate_limits":"INCLUDE","domain":"mine"}`, staged, "mine generic_key=host"},
 		{``, `{"vh_rate_limits":"IGNORE"}`, `[]`, ""},
-		{own, ``, staged, "shop generic_key=filter"},
-		{own, `{"rate_limits":[{"actions":[{"remote_address":{}}]}]}`, staged, "shop remote_address=10.0.0.1"},
+		{filterLimits, ``, staged, "shop generic_key=filter"},
+		{filterLimits, `{"rate_limits":[{"actions":[{"remote_address":{}}]}]}`, staged, "shop remote_address=10.0.0.1"},
 	} {
-		w.s.set(func(s *service) { s.asked = nil })
-		x := w.request(c.limits)
+		w.service.update(func(s *fakeService) { s.requests = nil })
+		x := w.newRequest(c.limits)
 		if c.route != "" {
-			r, err := w.c.NewRoute(Parse(t, &limitv3.RateLimitPerRoute{}, c.route))
+			r, err := w.compiler.NewRoute(ParseJSON(t, &limitv3.RateLimitPerRoute{}, c.route))
 			if err != nil {
 				t.Fatal(err)
 			}
-			Route(x, r)
+			SetPerRoute(x, r)
 		}
-		_, _ = answerOf(w.filter(limits, c.filter), x)
-		if got := w.s.last(); got != c.want {
+		_, _ = runFilter(w.buildFilter(serviceCluster, c.filter), x)
+		if got := w.service.lastRequest(); got != c.want {
 			t.Errorf("%+v: asked %q", c, got)
 		}
 	}
 }
 
 // What is counted when the request is over limits nothing, and is counted of those that were let through.
-func TestCountedWhenOver(t *testing.T) {
-	w := newWorld(t)
-	w.s.says(overLimit)
-	x := w.request(`[]`)
-	f := w.filter(limits, `"rate_limits":[{"apply_on_stream_done":true,"hits_addend":{"format":"%BYTES_SENT%"},"actions":[{"generic_key":{"descriptor_value":"bytes"}}]}]`)
-	if f.Request(x) != filter.Continue || w.s.count() != 0 {
+func TestApplyOnStreamDone(t *testing.T) {
+	w := newFixture(t)
+	w.service.setResponse(overLimitResponse)
+	x := w.newRequest(`[]`)
+	f := w.buildFilter(serviceCluster, `"rate_limits":[{"apply_on_stream_done":true,"hits_addend":{"format":"%BYTES_SENT%"},"actions":[{"generic_key":{"descriptor_value":"bytes"}}]}]`)
+	if f.Request(x) != filter.Continue || w.service.requestCount() != 0 {
 		t.Fatal("asked too early")
 	}
 	x.Record.BytesSent = 123
 	f.(filter.Finisher).Finish(x)
-	<-w.s.calls
-	w.s.mu.Lock()
-	defer w.s.mu.Unlock()
-	if d := w.s.asked[0].GetDescriptors(); len(d) != 1 || d[0].GetHitsAddend().GetValue() != 123 {
-		t.Errorf("%v", w.s.asked)
+	<-w.service.calls
+	w.service.mu.Lock()
+	defer w.service.mu.Unlock()
+	if d := w.service.requests[0].GetDescriptors(); len(d) != 1 || d[0].GetHitsAddend().GetValue() != 123 {
+		t.Errorf("%v", w.service.requests)
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	w := newWorld(t)
+func TestInvalidConfigIsRejected(t *testing.T) {
+	w := newFixture(t)
 	for config, want := range map[string]string{
 		`"rate_limit_service":{"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"x"}}}`: "rate_limit_service.grpc_service.google_grpc",
 		`"rate_limit_service":{"grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                                                         "transport_api_version",
@@ -375,7 +377,7 @@ func TestRefusals(t *testing.T) {
 		if !strings.Contains(config, "domain") {
 			config += `,"domain":"x"`
 		}
-		if _, err := w.c.New(filterName, Parse(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := w.compiler.New(filterName, ParseJSON(t, &limitv3.RateLimit{}, `{`+config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", config, err, want)
 		}
 	}

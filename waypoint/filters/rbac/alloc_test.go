@@ -13,11 +13,11 @@ import (
 // The race detector makes sync.Pool drop things on purpose, hence the build constraint.
 func TestRequestDoesNotAllocate(t *testing.T) {
 	for name, rules := range map[string]string{
-		"get only": one("ALLOW", "ns[default]-policy[allow-get]-rule[0]", method("GET"), anybody),
-		"who": one("ALLOW", "p", `{"destination_port":80}`,
+		"get only": singlePolicyJSON("ALLOW", "ns[default]-policy[allow-get]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON),
+		"who": singlePolicyJSON("ALLOW", "p", `{"destination_port":80}`,
 			`{"filter_state":{"key":"io.istio.peer_principal","string_match":{"exact":"`+Principal+`"}}}`),
 	} {
-		f := compile(t, metrics.NewStats(), `{"rules":`+rules+`}`)
+		f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+rules+`}`)
 		x := New("GET", "/")
 		n := testing.AllocsPerRun(1000, func() {
 			if f.Request(x) != filter.Continue {
@@ -32,7 +32,7 @@ func TestRequestDoesNotAllocate(t *testing.T) {
 }
 
 func BenchmarkGetOnly(b *testing.B) {
-	f := compile(b, metrics.NewStats(), `{"rules":`+one("ALLOW", "p", method("GET"), anybody)+`}`)
+	f := buildHTTPFilter(b, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	b.ReportAllocs()
 	for b.Loop() {

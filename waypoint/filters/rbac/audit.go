@@ -26,7 +26,7 @@ type auditLine struct {
 }
 
 // writeAudit writes one decision as a line.
-func writeAudit(w io.Writer, name string, q *query, d *authz.Decision, shadow bool) {
+func writeAuditLine(w io.Writer, name string, q *authzQuery, d *authz.Decision, shadow bool) {
 	r := &q.request
 	line := auditLine{
 		Timestamp: time.Now().UTC(), Filter: name, MatchedRule: d.Policy, Authorized: d.Allowed, Shadow: shadow,

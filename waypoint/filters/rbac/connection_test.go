@@ -24,9 +24,9 @@ import (
 )
 
 // What is known of a connection after policy: the verdict, with a reason where it was denied, or where somebody wants one.
-func TestVerdictOfAConnection(t *testing.T) {
+func TestConnectionRecordsDecision(t *testing.T) {
 	port := func(action, p string) string {
-		return `"rules":` + one(action, "ns[shop]-policy[port]-rule[0]", `{"destination_port":`+p+`}`, anybody)
+		return `"rules":` + singlePolicyJSON(action, "ns[shop]-policy[port]-rule[0]", `{"destination_port":`+p+`}`, matchAnyJSON)
 	}
 	for _, c := range []struct {
 		config         string
@@ -43,9 +43,9 @@ func TestVerdictOfAConnection(t *testing.T) {
 		{config: port("DENY", "90"), passes: true, policy: telemetry.NoPolicy},
 		{config: port("DENY", "90"), wanted: telemetry.WantReasons, passes: true, policy: telemetry.NoPolicy},
 	} {
-		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
 		conn := New("GET", "/").Conn
-		conn.Wanted = c.wanted
+		conn.WantedDetails = c.wanted
 		passes := f.Connect(conn) == nil
 		policy := ""
 		if conn.Authz.Verdict != nil {
@@ -58,10 +58,10 @@ func TestVerdictOfAConnection(t *testing.T) {
 }
 
 // A server name with a dot at its end is the same name to many servers: it has to pass with and without it.
-func TestDotBehindTheServerName(t *testing.T) {
+func TestSNIWithTrailingDot(t *testing.T) {
 	for _, c := range []struct {
-		action, policy, asked string
-		passes                bool
+		action, policy, sni string
+		passes              bool
 	}{
 		{"DENY", "admin.example", "admin.example", false},
 		{"DENY", "admin.example", "admin.example.", false},
@@ -71,32 +71,32 @@ func TestDotBehindTheServerName(t *testing.T) {
 		{"ALLOW", "shop.example", "shop.example.", false},
 		{"ALLOW", "shop.example.", "shop.example.", false},
 	} {
-		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-			one(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, anybody)+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, matchAnyJSON)+`}`))
 		conn := New("GET", "/").Conn
-		conn.RequestedServerName = c.asked
+		conn.RequestedServerName = c.sni
 		if passes := f.Connect(conn) == nil; passes != c.passes {
-			t.Errorf("%s of %s, asked for %s: passes %t", c.action, c.policy, c.asked, passes)
+			t.Errorf("%s of %s, asked for %s: passes %t", c.action, c.policy, c.sni, passes)
 		}
 	}
 }
 
 // The reason why a name with a dot has passed is about the name as the client sent it.
-func TestReasonHasTheDot(t *testing.T) {
-	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-		one("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, anybody)+`}`))
+func TestReasonKeepsTrailingDot(t *testing.T) {
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+		singlePolicyJSON("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
-	conn.RequestedServerName, conn.Wanted = "shop.example.", telemetry.WantReasons
+	conn.RequestedServerName, conn.WantedDetails = "shop.example.", telemetry.WantReasons
 	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
 		t.Errorf("denial %v, reason %q", d, conn.Authz.Detail)
 	}
 }
 
 // A client whose certificate has no URI goes by its DNS names, or by its subject.
-func TestOtherNamesOfACertificate(t *testing.T) {
+func TestPrincipalFallsBackToDNSOrSubject(t *testing.T) {
 	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
-		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
-			one("ALLOW", "p", anybody, `{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+`}`))
+		f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			singlePolicyJSON("ALLOW", "p", matchAnyJSON, `{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+`}`))
 		conn := New("GET", "/").Conn
 		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
 		if d := f.Connect(conn); (d == nil) != passes {
@@ -106,11 +106,11 @@ func TestOtherNamesOfACertificate(t *testing.T) {
 }
 
 // The prefix of a network filter's counters gets a dot if it has none. There are no counters per policy.
-func TestCountersOfConnections(t *testing.T) {
-	stats, rules := metrics.NewStats(), one("ALLOW", "p", anybody, anybody)
-	f := Build(t, rbac.Network(rbac.Options{Stats: stats}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
+func TestNetworkFilterCounters(t *testing.T) {
+	stats, rules := metrics.NewStats(), singlePolicyJSON("ALLOW", "p", matchAnyJSON, matchAnyJSON)
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
 	f.Connect(New("GET", "/").Conn)
-	counts(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
+	wantCounters(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
 	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
 		if _, ok := stats.Lookup(name); ok {
 			t.Errorf("there is a counter %s", name)
@@ -118,7 +118,7 @@ func TestCountersOfConnections(t *testing.T) {
 	}
 }
 
-func TestNetworkFilterOfAnotherMessage(t *testing.T) {
+func TestNetworkFilterRejectsHTTPConfig(t *testing.T) {
 	_, err := rbac.Network(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
 	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
 		t.Errorf("error %v", err)
@@ -126,8 +126,8 @@ func TestNetworkFilterOfAnotherMessage(t *testing.T) {
 }
 
 // An address that is not known matches a denial by it: there is no port 0 to be mistaken for.
-func TestConnectionToNowhere(t *testing.T) {
-	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`, anybody)+`}`))
+func TestUnknownDestinationMatchesDeny(t *testing.T) {
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`, matchAnyJSON)+`}`))
 	conn := New("GET", "/").Conn
 	conn.Local = netip.AddrPort{}
 	if f.Connect(conn) == nil {
@@ -136,12 +136,12 @@ func TestConnectionToNowhere(t *testing.T) {
 }
 
 // Who a connection is from, in the lines for people: its principal in the mesh, else the name in its certificate, else its address.
-func TestWhoIsTold(t *testing.T) {
+func TestSourceInAuditAndDenialLogs(t *testing.T) {
 	const audited = `{"action":"ALLOW","policies":{},"audit_logging_options":{"audit_condition":"ON_DENY_AND_ALLOW","logger_configs":[{"audit_logger":{"name":"s","typed_config":{"@type":"type.googleapis.com/envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog"}}}]}}`
 	for _, c := range []struct {
-		what                 string
-		change               func(*filter.Conn)
-		principal, told, log string
+		what                         string
+		change                       func(*filter.Conn)
+		principal, loggedSource, log string
 	}{
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
 		{"TLS outside of it", func(c *filter.Conn) { c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x" }, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1"},
@@ -151,8 +151,8 @@ func TestWhoIsTold(t *testing.T) {
 	} {
 		var audit, log strings.Builder
 		events := eventlog.New(slog.New(slog.NewJSONHandler(&log, nil)))
-		o := rbac.Options{Stats: metrics.NewStats(), Audit: &audit, Denials: rbac.NewDenials(events)}
-		f := Build(t, rbac.Network(o), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
+		o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &audit, Denials: rbac.NewDenialLogger(events)}
+		f := MustCompile(t, rbac.Network(o), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
 		conn := New("GET", "/").Conn
 		c.change(conn)
 		if f.Connect(conn) == nil {
@@ -183,7 +183,7 @@ func TestWhoIsTold(t *testing.T) {
 		}
 		for line := range strings.Lines(log.String()) {
 			var l struct{ Source string }
-			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Source != c.told {
+			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Source != c.loggedSource {
 				t.Errorf("%s: %s %v", c.what, line, err)
 			}
 		}
@@ -194,13 +194,13 @@ func TestWhoIsTold(t *testing.T) {
 }
 
 // Counters have the prefix of their connection manager. The time that policy takes is measured where somebody wants it, over all filters of policy.
-func TestNamesAndTimes(t *testing.T) {
+func TestStatPrefixAndPolicyTiming(t *testing.T) {
 	stats := metrics.NewStats()
-	f, err := rbac.HTTP(rbac.Options{Stats: stats}).In("inbound", "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("ALLOW", "ns[shop]-policy[get]-rule[0]", method("GET"), anybody)+`,"shadow_rules":`+one("DENY", "try", method("PUT"), anybody)+`}`))
+	f, err := rbac.HTTP(rbac.Options{Stats: stats}).NewWithStats("inbound", "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", "ns[shop]-policy[get]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+singlePolicyJSON("DENY", "try", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := f.(filter.Enforcer).Policies(); !slices.Equal(got, []string{"shop/get", "try"}) {
+	if got := f.(filter.PolicyEnforcer).Policies(); !slices.Equal(got, []string{"shop/get", "try"}) {
 		t.Errorf("policies %q", got)
 	}
 	x := New("GET", "/")
@@ -221,13 +221,13 @@ func TestNamesAndTimes(t *testing.T) {
 	if x.Record.Timing.PolicyStart != start || x.Record.Timing.PolicyEnd < telemetry.At(2*time.Second) {
 		t.Errorf("another filter makes it %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
 	}
-	counts(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
+	wantCounters(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
 }
 
 // ofRoute is the metadata of a route.
-type ofRoute struct{ telemetry.Metadata }
+type fakeRouteMetadata struct{ telemetry.Metadata }
 
-func (ofRoute) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
+func (fakeRouteMetadata) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
 	if source != telemetry.MetadataRoute || namespace != "shop" {
 		return nil
 	}
@@ -235,10 +235,10 @@ func (ofRoute) Lookup(source telemetry.MetadataSource, namespace string, _ []str
 }
 
 // Policy may go by what the route says of itself. A request without metadata has none of it.
-func TestMetadataOfTheRoute(t *testing.T) {
-	f := compile(t, metrics.NewStats(), `{"rules":`+one("DENY", "p", anybody, `{"sourced_metadata":{"metadata_source":"ROUTE","metadata_matcher":{"filter":"shop","path":[{"key":"level"}],"value":{"string_match":{"exact":"admin"}}}}}`)+`}`)
+func TestPolicyMatchesRouteMetadata(t *testing.T) {
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "p", matchAnyJSON, `{"sourced_metadata":{"metadata_source":"ROUTE","metadata_matcher":{"filter":"shop","path":[{"key":"level"}],"value":{"string_match":{"exact":"admin"}}}}}`)+`}`)
 	x := New("GET", "/")
-	x.Record.Metadata = ofRoute{}
+	x.Record.Metadata = fakeRouteMetadata{}
 	if f.Request(x) != filter.Stop {
 		t.Error("the route's metadata is not seen")
 	}
@@ -250,17 +250,17 @@ func TestMetadataOfTheRoute(t *testing.T) {
 }
 
 // The shadow rules of a route report under its prefix, or under the filter's if it has none.
-func TestShadowPrefixOfTheRoute(t *testing.T) {
-	f := compile(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
+func TestPerRouteShadowStatPrefix(t *testing.T) {
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
 	for prefix, key := range map[string]string{"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result"} {
-		r, err := rbac.HTTP(rbac.Options{}).NewRoute(Parse(t, &httpv3.RBACPerRoute{}, `{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
+		r, err := rbac.HTTP(rbac.Options{}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
 		if err != nil {
 			t.Fatal(err)
 		}
 		x := New("GET", "/")
-		Route(x, r)
-		if f.Request(x) != filter.Continue || get(x, key) != "denied" {
-			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.Struct(ns))
+		SetPerRoute(x, r)
+		if f.Request(x) != filter.Continue || metadataString(x, key) != "denied" {
+			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.Struct(httpMetadataNamespace))
 		}
 	}
 }

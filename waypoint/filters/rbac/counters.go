@@ -9,10 +9,10 @@ import (
 )
 
 // counters count the decisions of one set, under Envoy's names.
-type counters struct {
-	stats  *metrics.Stats
-	prefix string // up to and with its last dot
-	shadow string // "shadow_", or "" for what is enforced
+type decisionCounters struct {
+	stats        *metrics.Stats
+	prefix       string // up to and with its last dot
+	shadowPrefix string // "shadow_", or "" for what is enforced
 
 	allowed, denied *metrics.Counter
 
@@ -21,30 +21,30 @@ type counters struct {
 }
 
 // newCounters makes the counters of a set. A prefix of its own gets a dot if it has none at its end.
-func newCounters(stats *metrics.Stats, base, prefix, shadow string) *counters {
+func newDecisionCounters(stats *metrics.Stats, base, prefix, shadow string) *decisionCounters {
 	if prefix != "" && !strings.HasSuffix(prefix, ".") {
 		prefix += "."
 	}
-	c := &counters{stats: stats, prefix: base + prefix, shadow: shadow}
+	c := &decisionCounters{stats: stats, prefix: base + prefix, shadowPrefix: shadow}
 	c.allowed, c.denied = stats.EnvoyCounter(c.prefix+shadow+"allowed"), stats.EnvoyCounter(c.prefix+shadow+"denied")
 	c.perPolicy = [2]map[string]*metrics.Counter{{}, {}}
 	return c
 }
 
-func (c *counters) count(d *authz.Decision, perPolicy bool) {
+func (c *decisionCounters) countDecision(d *authz.Decision, perPolicy bool) {
 	if d.Allowed {
 		c.allowed.Inc()
 	} else {
 		c.denied.Inc()
 	}
 	if perPolicy && d.Policy != "" {
-		c.ofPolicy(d).Inc()
+		c.policyCounter(d).Inc()
 	}
 }
 
 // ofPolicy finds a policy's counter, or makes it.
-func (c *counters) ofPolicy(d *authz.Decision) *metrics.Counter {
-	by := c.perPolicy[index(d.Allowed)]
+func (c *decisionCounters) policyCounter(d *authz.Decision) *metrics.Counter {
+	by := c.perPolicy[boolToIndex(d.Allowed)]
 	c.mu.RLock()
 	counter := by[d.Policy]
 	c.mu.RUnlock()
@@ -54,8 +54,8 @@ func (c *counters) ofPolicy(d *authz.Decision) *metrics.Counter {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if by[d.Policy] == nil {
-		result := [2]string{"denied", "allowed"}[index(d.Allowed)]
-		by[d.Policy] = c.stats.EnvoyCounter(c.prefix + "policy." + d.Policy + "." + c.shadow + result)
+		result := [2]string{"denied", "allowed"}[boolToIndex(d.Allowed)]
+		by[d.Policy] = c.stats.EnvoyCounter(c.prefix + "policy." + d.Policy + "." + c.shadowPrefix + result)
 	}
 	return by[d.Policy]
 }

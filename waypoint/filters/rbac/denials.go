@@ -19,42 +19,42 @@ import (
 //
 // A client can be denied as often as it likes, so both have bounds: reasons cost at most a few hundredths of a processor, and beyond that say only which policy it
 // was; package eventlog has one line for all denials of a kind, which is the policy, the client and what it asked for. All methods may be called from any goroutine.
-type Denials struct {
+type DenialLogger struct {
 	events *eventlog.Log
 
-	mu      sync.Mutex
-	clauses limiter // what reasons may look at
+	mu           sync.Mutex
+	clauseBudget tokenBucket // what reasons may look at
 }
 
 const (
 	// clausesPerReason is enough for some hundred rules as people write them.
-	clausesPerReason = 1000
+	maxClausesPerReason = 1000
 	// clausesPerSecond times half a microsecond is a twentieth of a processor.
 	clausesPerSecond = 100_000
 	// reasonCost is what a reason costs beside its clauses: making the sentence takes as long as looking at so many.
-	reasonCost = 20
+	reasonBaseCost = 20
 )
 
 // NewDenials returns what tells about denials, with lines among events. nil: without.
-func NewDenials(events *eventlog.Log) *Denials { return &Denials{events: events} }
+func NewDenialLogger(events *eventlog.Log) *DenialLogger { return &DenialLogger{events: events} }
 
 // why is the reason of a decision in a sentence; "" when there is no time to look for it.
-func (d *Denials) why(set *authz.PolicySet, q *query, now time.Time) string {
+func (d *DenialLogger) explainDecision(set *authz.PolicySet, q *authzQuery, now time.Time) string {
 	d.mu.Lock()
-	clauses := d.clauses.take(now, clausesPerSecond, clausesPerReason+reasonCost) - reasonCost
+	clauses := d.clauseBudget.take(now, clausesPerSecond, maxClausesPerReason+reasonBaseCost) - reasonBaseCost
 	d.mu.Unlock()
 	if clauses <= 0 {
 		return ""
 	}
 	w := set.Why(&q.request, clauses)
 	d.mu.Lock()
-	d.clauses.giveBack(clauses - w.Spent)
+	d.clauseBudget.refund(clauses - w.Spent)
 	d.mu.Unlock()
-	return reasontext.Sentence(w)
+	return reasontext.Explain(w)
 }
 
 // line is one denial, with strings of its own.
-type line struct {
+type denialEvent struct {
 	message                             string
 	request, host, source, policy, rule string
 	reason, requestID                   string
@@ -62,60 +62,60 @@ type line struct {
 }
 
 // longestText is where what a client chose is cut.
-const longestText = 256
+const maxLoggedValueLen = 256
 
-func text(s string) string { return strings.Clone(s[:min(len(s), longestText)]) }
+func truncateAndClone(s string) string { return strings.Clone(s[:min(len(s), maxLoggedValueLen)]) }
 
 // messages are those of the log: for a connection and for a request, enforced and as a dry run.
-var messages = [2][2]string{
+var denialMessages = [2][2]string{
 	{"connection denied", "connection would be denied by a dry-run policy"},
 	{"request denied", "request would be denied by a dry-run policy"},
 }
 
 // tell writes down a denial. set gives the reason if it is not known yet.
-func (d *Denials) tell(q *query, v *Verdict, reason string, set *authz.PolicySet) {
+func (d *DenialLogger) logDenial(q *authzQuery, v *PolicyOutcome, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
 	}
-	message := messages[index(q.x != nil)][index(v.dryRun)]
+	message := denialMessages[boolToIndex(q.exchange != nil)][boolToIndex(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
-	kind := eventlog.Kind{What: v.Policy, Where: source, Route: message}
-	if v.name == nil { // a service was asked: there is one policy, and many reasons
-		kind.Reason = eventlog.Reason(reason)
+	kind := eventlog.Kind{Cause: v.Policy, Location: source, Route: message}
+	if v.policyNameValue == nil { // a service was asked: there is one policy, and many reasons
+		kind.ReasonHash = eventlog.HashReason(reason)
 	}
-	if q.x == nil {
+	if q.exchange == nil {
 		// A connection has no record yet, and its destination selects the chain.
 		kind.Chain = q.request.Destination.String()
 	} else {
-		kind.Chain = q.x.Record.FilterChain
-		kind.Reason += eventlog.Reason(q.request.Method + " " + withoutQuery(q.request.Path))
+		kind.Chain = q.exchange.Record.FilterChain
+		kind.ReasonHash += eventlog.HashReason(q.request.Method + " " + withoutQuery(q.request.Path))
 	}
 	if v.Rule != "" {
-		kind.What += " " + v.Rule
+		kind.Cause += " " + v.Rule
 	}
 	example := d.events.Count(kind)
 	if example == nil {
 		return
 	}
 	if reason == "" && set != nil {
-		reason = d.why(set, q, q.now())
+		reason = d.explainDecision(set, q, q.startTime())
 	}
-	l := &line{message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()), destination: q.request.Destination}
+	l := &denialEvent{message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()), destination: q.request.Destination}
 	if ok {
-		l.source = text(source)
+		l.source = truncateAndClone(source)
 	} else if q.request.SourceIP.IsValid() {
 		l.source = q.request.SourceIP.String()
 	}
-	if q.x != nil {
-		l.request, l.host = text(q.request.Method+" "+withoutQuery(q.request.Path)), text(q.request.Authority)
-		id, _ := q.x.Request.Get("x-request-id")
-		l.requestID = text(id)
+	if q.exchange != nil {
+		l.request, l.host = truncateAndClone(q.request.Method+" "+withoutQuery(q.request.Path)), truncateAndClone(q.request.Authority)
+		id, _ := q.exchange.Request.Get("x-request-id")
+		l.requestID = truncateAndClone(id)
 	}
-	example.Show(l)
+	example.SetExample(l)
 }
 
 // Line implements [eventlog.Event].
-func (l *line) Line() (level slog.Level, message string, attrs []slog.Attr) {
+func (l *denialEvent) LogLine() (level slog.Level, message string, attrs []slog.Attr) {
 	add := func(name, value string) {
 		if value != "" {
 			attrs = append(attrs, slog.String(name, value))
@@ -135,33 +135,33 @@ func (l *line) Line() (level slog.Level, message string, attrs []slog.Attr) {
 }
 
 // limiter is a bucket that fills up at a rate to what comes in two seconds. The zero limiter is full.
-type limiter struct {
-	left float64
-	at   time.Time
+type tokenBucket struct {
+	tokens     float64
+	lastRefill time.Time
 }
 
 // take takes up to n, as many as there are.
-func (l *limiter) take(now time.Time, perSecond float64, n int) int {
+func (l *tokenBucket) take(now time.Time, perSecond float64, n int) int {
 	const burst = 2
-	if l.at.IsZero() {
-		l.left = burst * perSecond
-	} else if passed := now.Sub(l.at); passed > 0 {
-		l.left = min(l.left+passed.Seconds()*perSecond, burst*perSecond)
+	if l.lastRefill.IsZero() {
+		l.tokens = burst * perSecond
+	} else if passed := now.Sub(l.lastRefill); passed > 0 {
+		l.tokens = min(l.tokens+passed.Seconds()*perSecond, burst*perSecond)
 	}
-	if now.After(l.at) {
-		l.at = now
+	if now.After(l.lastRefill) {
+		l.lastRefill = now
 	}
-	got := min(n, int(l.left))
-	l.left -= float64(got)
+	got := min(n, int(l.tokens))
+	l.tokens -= float64(got)
 	return got
 }
 
-func (l *limiter) giveBack(n int) { l.left += float64(n) }
+func (l *tokenBucket) refund(n int) { l.tokens += float64(n) }
 
 // now is when a request began, which saves reading the clock.
-func (q *query) now() time.Time {
-	if q.x == nil || q.x.Record.Start.IsZero() {
+func (q *authzQuery) startTime() time.Time {
+	if q.exchange == nil || q.exchange.Record.Start.IsZero() {
 		return time.Now()
 	}
-	return q.x.Record.Start
+	return q.exchange.Record.Start
 }

@@ -22,21 +22,21 @@ import (
 )
 
 // told is what filters tell of denials: the lines of a log without their times, and the metric.
-type told struct {
+type denialRecorder struct {
 	rbac.Options
 	events *eventlog.Log
 	mu     sync.Mutex
 	out    bytes.Buffer
 }
 
-func (l *told) Write(p []byte) (int, error) {
+func (l *denialRecorder) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.out.Write(p)
 }
 
-func tell() *told {
-	l := &told{}
+func newDenialRecorder() *denialRecorder {
+	l := &denialRecorder{}
 	log := slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
@@ -44,12 +44,12 @@ func tell() *told {
 		return a
 	}}))
 	l.events = eventlog.New(log)
-	l.Options = rbac.Options{Stats: metrics.NewStats(), Decisions: metrics.NewDecisions(time.Now), Denials: rbac.NewDenials(l.events)}
+	l.Options = rbac.Options{Stats: metrics.NewStats(), Decisions: metrics.NewDecisions(time.Now), Denials: rbac.NewDenialLogger(l.events)}
 	return l
 }
 
 // lines writes what waits, and returns it.
-func (l *told) lines(t *testing.T) []string {
+func (l *denialRecorder) flushLines(t *testing.T) []string {
 	t.Helper()
 	ended, stop := context.WithCancel(context.Background())
 	stop()
@@ -59,7 +59,7 @@ func (l *told) lines(t *testing.T) []string {
 	return strings.Split(strings.TrimSuffix(l.out.String(), "\n"), "\n")
 }
 
-func (l *told) count(t *testing.T, want ...string) {
+func (l *denialRecorder) wantDecisionSeries(t *testing.T, want ...string) {
 	t.Helper()
 	var b strings.Builder
 	if err := l.Decisions.WritePrometheus(&b); err != nil {
@@ -72,20 +72,20 @@ func (l *told) count(t *testing.T, want ...string) {
 	}
 }
 
-func fields(a *telemetry.Authz) string {
+func formatAuthz(a *telemetry.Authz) string {
 	return fmt.Sprintf("%s|%s|%s|%s|%s", a.Field("policy"), a.Field("rule"), a.Field("action"), a.Field("result"), a.Field("reason"))
 }
 
 const (
-	allowGet = "ns[shop]-policy[read]-rule[0]"
-	noAdmin  = "ns[shop]-policy[no-admin]-rule[2]"
+	allowGetRule  = "ns[shop]-policy[read]-rule[0]"
+	denyAdminRule = "ns[shop]-policy[no-admin]-rule[2]"
 )
 
 // Who denied it, and why: in the record, in one line of the log, and in the metric.
-func TestDenialsAreTold(t *testing.T) {
-	l := tell()
-	allow := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("ALLOW", allowGet, method("GET"), anybody)+`}`))
-	deny := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("DENY", noAdmin, `{"url_path":{"path":{"prefix":"/admin"}}}`, anybody)+`}`))
+func TestDenialsAreReported(t *testing.T) {
+	l := newDenialRecorder()
+	allow := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
+	deny := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("DENY", denyAdminRule, `{"url_path":{"path":{"prefix":"/admin"}}}`, matchAnyJSON)+`}`))
 	through := func(x *filter.Exchange) *telemetry.Authz {
 		if deny.Request(x) == filter.Continue {
 			allow.Request(x)
@@ -94,29 +94,29 @@ func TestDenialsAreTold(t *testing.T) {
 	}
 
 	x := New("POST", "/cart?card=4111", "x-request-id: 42")
-	if got, want := fields(through(x)), `none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
+	if got, want := formatAuthz(through(x)), `none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/admin/x")
-	if got, want := fields(through(x)), `shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
+	if got, want := formatAuthz(through(x)), `shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
-	if got, want := fields(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
+	if got, want := formatAuthz(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantReasons
-	if got, want := fields(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
+	if got, want := formatAuthz(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
 	deny.Request(x)
-	if got, want := fields(&x.Record.Authz), `none||DENY|allowed|no DENY policy matches`; got != want {
+	if got, want := formatAuthz(&x.Record.Authz), `none||DENY|allowed|no DENY policy matches`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 
-	lines := l.lines(t)
+	lines := l.flushLines(t)
 	want := []string{
 		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal + ` policy=none reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\"" destination=10.96.0.10:80 request_id=42`,
 		`level=INFO msg="request denied" request="GET /admin/x" host=shop.example source=` + Principal + ` policy=shop/no-admin rule=2 reason="DENY policy shop/no-admin rules[2] matched: path is \"/admin/x\", which matches \"/admin*\"" destination=10.96.0.10:80`,
@@ -124,64 +124,64 @@ func TestDenialsAreTold(t *testing.T) {
 	if strings.Join(lines, "\n") != strings.Join(want, "\n") {
 		t.Errorf("log\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))
 	}
-	l.count(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
+	l.wantDecisionSeries(t, `policy="none",action="ALLOW",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/no-admin",action="DENY",result="denied",enforcement="enforced"} 1`,
 		`policy="shop/read",action="ALLOW",result="allowed",enforcement="enforced"} 2`,
 		`policy="none",action="DENY",result="allowed",enforcement="enforced"} 4`)
 }
 
 // A dry run says what it would have done, and the record is about what was done.
-func TestDryRunIsTold(t *testing.T) {
-	l := tell()
-	f := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+one("DENY", noAdmin, method("GET"), anybody)+`}`))
+func TestDryRunDenialIsReported(t *testing.T) {
+	l := newDenialRecorder()
+	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_deny_","shadow_rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
 		t.Errorf("%+v", x.Record.Authz)
 	}
-	if got := strings.Join(l.lines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
+	if got := strings.Join(l.flushLines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Error(got)
 	}
-	l.count(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
+	l.wantDecisionSeries(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
 }
 
 func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
-	l := tell()
+	l := newDenialRecorder()
 	l.Options.Stats = metrics.NewStats()
-	f := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
-		`"rules":`+one("ALLOW", allowGet, method("GET"), anybody)+`,"shadow_rules":`+one("ALLOW", "new", method("PUT"), anybody)+`}`))
+	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
+		`"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`,"shadow_rules":`+singlePolicyJSON("ALLOW", "new", methodPermissionJSON("PUT"), matchAnyJSON)+`}`))
 	x := New("GET", "/")
-	if f.Request(x) != filter.Continue || get(x, "istio_dry_run_allow_shadow_engine_result") != "denied" {
-		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result", x.Metadata.Struct(ns))
+	if f.Request(x) != filter.Continue || metadataString(x, "istio_dry_run_allow_shadow_engine_result") != "denied" {
+		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result", x.Metadata.Struct(httpMetadataNamespace))
 	}
-	if lines := strings.Join(l.lines(t), "\n"); lines != "" {
+	if lines := strings.Join(l.flushLines(t), "\n"); lines != "" {
 		t.Errorf("logged %q, want nothing", lines)
 	}
-	l.count(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
-	counts(t, l.Options.Stats, map[string]uint64{"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1})
+	l.wantDecisionSeries(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
+	wantCounters(t, l.Options.Stats, map[string]uint64{"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1})
 }
 
-func TestDeniedConnectionIsTold(t *testing.T) {
-	l := tell()
-	f := Build(t, rbac.Network(l.Options), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("ALLOW", allowGet, `{"destination_port":9000}`, anybody)+`}`))
+func TestDeniedConnectionIsReported(t *testing.T) {
+	l := newDenialRecorder()
+	f := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("ALLOW", allowGetRule, `{"destination_port":9000}`, matchAnyJSON)+`}`))
 	c := New("GET", "/").Conn
 	if f.Connect(c) == nil {
 		t.Fatal("allowed")
 	}
-	const why = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
-	if got := fields(&c.Authz); got != "none||ALLOW|denied|"+why {
+	const reason = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
+	if got := formatAuthz(&c.Authz); got != "none||ALLOW|denied|"+reason {
 		t.Error(got)
 	}
-	if got := strings.Join(l.lines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+` policy=none reason="`+why+`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
+	if got := strings.Join(l.flushLines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+` policy=none reason="`+reason+`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
 		t.Error(got)
 	}
 }
 
 // Somebody who is denied on purpose, again and again, costs the log a line, and that of another policy is not pushed out.
-func TestAFloodOfDenials(t *testing.T) {
-	l := tell()
-	f := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("DENY", noAdmin, method("POST"), anybody)+`}`))
-	other := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("ALLOW", allowGet, method("GET"), anybody)+`}`))
+func TestDenialFloodIsRateLimited(t *testing.T) {
+	l := newDenialRecorder()
+	f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("DENY", denyAdminRule, methodPermissionJSON("POST"), matchAnyJSON)+`}`))
+	other := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	start, explained := time.Now(), 0
 	const flood = 50_000
 	for range flood {
@@ -202,7 +202,7 @@ func TestAFloodOfDenials(t *testing.T) {
 	x.Record.Start = start.Add(time.Second)
 	f.Request(x)
 
-	lines := l.lines(t)
+	lines := l.flushLines(t)
 	if len(lines) != 2 || !strings.Contains(lines[0], fmt.Sprint("times=", flood+1)) {
 		t.Errorf("%q", lines)
 	}
@@ -215,8 +215,8 @@ func TestAFloodOfDenials(t *testing.T) {
 }
 
 func BenchmarkDenied(b *testing.B) {
-	o := rbac.Options{Stats: metrics.NewStats(), Denials: rbac.NewDenials(eventlog.New(nil))}
-	f, err := rbac.HTTP(o).New("n", Parse(b, &httpv3.RBAC{}, `{"rules":`+one("ALLOW", allowGet, method("GET"), anybody)+`}`))
+	o := rbac.Options{Stats: metrics.NewStats(), Denials: rbac.NewDenialLogger(eventlog.New(nil))}
+	f, err := rbac.HTTP(o).New("n", ParseJSON(b, &httpv3.RBAC{}, `{"rules":`+singlePolicyJSON("ALLOW", allowGetRule, methodPermissionJSON("GET"), matchAnyJSON)+`}`))
 	if err != nil {
 		b.Fatal(err)
 	}

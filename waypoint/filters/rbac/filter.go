@@ -51,22 +51,22 @@ type Options struct {
 	// Stats takes the counters.
 	Stats *metrics.Stats
 	// Audit takes the lines of the logger StdoutAuditLog, each in one Write, and must not block. Default: standard output.
-	Audit io.Writer
+	AuditWriter io.Writer
 	// Decisions takes the metric of decisions by policy. nil: nobody is told.
 	Decisions *metrics.Decisions
 	// Denials gives reasons and writes the log of denials. nil: one of the filter's own, which writes nothing.
-	Denials *Denials
+	Denials *DenialLogger
 }
 
 func (o Options) withDefaults() Options {
-	if o.Audit == nil {
-		o.Audit = os.Stdout
+	if o.AuditWriter == nil {
+		o.AuditWriter = os.Stdout
 	}
 	if o.Decisions == nil {
 		o.Decisions = metrics.NewDecisions(time.Now)
 	}
 	if o.Denials == nil {
-		o.Denials = NewDenials(nil)
+		o.Denials = NewDenialLogger(nil)
 	}
 	return o
 }
@@ -74,52 +74,52 @@ func (o Options) withDefaults() Options {
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	o = o.withDefaults()
-	out := filter.Counting(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
-		return newHTTP(base, name, c, o)
+	out := filter.NewStatsCompiler(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
+		return newHTTPFilter(base, name, c, o)
 	})
-	return filter.WithRoutes(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRoute(c, o) })
+	return filter.WithPerRoute(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRouteConfig(c, o) })
 }
 
-func newHTTP(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
+func newHTTPFilter(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err
 	}
-	return &httpFilter{newJudge(base, name, compiled, o)}, nil
+	return &httpFilter{newFilterBase(base, name, compiled, o)}, nil
 }
 
-func newRoute(c *httpv3.RBACPerRoute, o Options) (any, error) {
+func newRouteConfig(c *httpv3.RBACPerRoute, o Options) (any, error) {
 	compiled, err := rules.FromHTTPPerRoute(&rules.Filter{}, c)
 	if err != nil {
 		return nil, err
 	}
-	return &route{newPolicies(compiled, o.Decisions)}, nil
+	return &routeConfig{newPolicySets(compiled, o.Decisions)}, nil
 }
 
 // policies are the two sets of one configuration, with what they may decide.
-type policies struct {
+type policySets struct {
 	*rules.Filter
-	enforcedVerdicts, shadowVerdicts *verdicts
+	enforcedOutcomes, shadowOutcomes *outcomeTable
 }
 
-func newPolicies(f *rules.Filter, d *metrics.Decisions) policies {
+func newPolicySets(f *rules.Filter, d *metrics.Decisions) policySets {
 	dryRuns := d
-	if f.ShadowRulesStatPrefix == markPrefix {
+	if f.ShadowRulesStatPrefix == extAuthzStatPrefix {
 		dryRuns = metrics.NewDecisions(time.Now) // that nobody reads
 	}
-	return policies{f, newVerdicts(f.Enforced, false, d), newVerdicts(f.Shadow, true, dryRuns)}
+	return policySets{f, newOutcomeTable(f.Enforced, false, d), newOutcomeTable(f.Shadow, true, dryRuns)}
 }
 
 // Notes are those of the configuration.
-func (p policies) Notes() []string { return p.Filter.Notes }
+func (p policySets) Notes() []string { return p.Filter.Notes }
 
 // Policies implements [filter.Enforcer], dry runs included.
-func (p policies) Policies() (names []string) {
-	for _, set := range []*verdicts{p.enforcedVerdicts, p.shadowVerdicts} {
+func (p policySets) Policies() (names []string) {
+	for _, set := range []*outcomeTable{p.enforcedOutcomes, p.shadowOutcomes} {
 		if set == nil {
 			continue
 		}
-		for _, v := range set.by {
+		for _, v := range set.byKey {
 			if v.Policy != telemetry.NoPolicy && !slices.Contains(names, v.Policy) {
 				names = append(names, v.Policy)
 			}
@@ -129,21 +129,21 @@ func (p policies) Policies() (names []string) {
 }
 
 // results are the two metadata values: denied, allowed.
-var results = [2]*structpb.Value{
+var resultValues = [2]*structpb.Value{
 	structpb.NewStringValue(rules.Result(authz.Decision{})),
 	structpb.NewStringValue(rules.Result(authz.Decision{Allowed: true})),
 }
 
 // report writes a decision as metadata. The policy is left as an earlier filter wrote it when none matched, as in Envoy: several
 // filters may share the key.
-func report(m *filter.Metadata, namespace string, keys rules.Keys, d *authz.Decision, v *Verdict) {
+func setDecisionMetadata(m *filter.Metadata, namespace string, keys rules.Keys, d *authz.Decision, v *PolicyOutcome) {
 	if d.Policy != "" {
-		m.Set(namespace, keys.Policy, v.name)
+		m.Set(namespace, keys.Policy, v.policyNameValue)
 	}
-	m.Set(namespace, keys.Result, results[index(d.Allowed)])
+	m.Set(namespace, keys.Result, resultValues[boolToIndex(d.Allowed)])
 }
 
-func index(b bool) int {
+func boolToIndex(b bool) int {
 	if b {
 		return 1
 	}
@@ -151,76 +151,76 @@ func index(b bool) int {
 }
 
 // judge is what the filters for requests and for connections have in common: they count decisions, and tell of them.
-type judge struct {
-	policies
+type filterBase struct {
+	policySets
 	filter.Named
-	enforced, shadow *counters
-	out              io.Writer
-	denials          *Denials
+	enforcedCounters, shadowCounters *decisionCounters
+	auditWriter                      io.Writer
+	denials                          *DenialLogger
 }
 
 // newJudge makes one whose counters' names begin with base.
-func newJudge(base string, name filter.Named, f *rules.Filter, o Options) judge {
+func newFilterBase(base string, name filter.Named, f *rules.Filter, o Options) filterBase {
 	base += "rbac."
-	return judge{
-		Named: name, policies: newPolicies(f, o.Decisions), out: o.Audit, denials: o.Denials,
-		enforced: newCounters(o.Stats, base, f.RulesStatPrefix, ""),
-		shadow:   newCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
+	return filterBase{
+		Named: name, policySets: newPolicySets(f, o.Decisions), auditWriter: o.AuditWriter, denials: o.Denials,
+		enforcedCounters: newDecisionCounters(o.Stats, base, f.RulesStatPrefix, ""),
+		shadowCounters:   newDecisionCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
 	}
 }
 
 // dryRun evaluates the shadow rules of p and writes the result to the metadata m.
 // The metadata and Envoy's counters show the shadow rules on their own. The log
 // and the decision metric show only denials that enforcing them would cause.
-func (j *judge) dryRun(q *query, p *policies, m *filter.Metadata, namespace string, keys rules.Keys) {
-	d := decideByName(p.Shadow, &q.request)
-	v := p.shadowVerdicts.of(&d)
-	j.shadow.count(&d, p.PerRuleStats)
-	report(m, namespace, keys, &d, v)
+func (j *filterBase) evaluateShadowRules(q *authzQuery, p *policySets, m *filter.Metadata, namespace string, keys rules.Keys) {
+	d := decideWithSNIVariants(p.Shadow, &q.request)
+	v := p.shadowOutcomes.lookup(&d)
+	j.shadowCounters.countDecision(&d, p.PerRuleStats)
+	setDecisionMetadata(m, namespace, keys, &d, v)
 	if d.Allowed || !p.enforcedAllowMatches(q, &d) {
-		v.count.Inc()
-		if !d.Allowed && p.ShadowRulesStatPrefix != markPrefix {
-			j.denials.tell(q, v, "", p.Shadow)
+		v.counter.Inc()
+		if !d.Allowed && p.ShadowRulesStatPrefix != extAuthzStatPrefix {
+			j.denials.logDenial(q, v, "", p.Shadow)
 		}
 	}
 	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
-		writeAudit(j.out, j.Name(), q, &d, true)
+		writeAuditLine(j.auditWriter, j.Name(), q, &d, true)
 	}
 }
 
 // enforcedAllowMatches reports whether an enforced ALLOW policy allows a request
 // that no dry-run ALLOW policy matches. ALLOW policies add up, so such a request
 // would still be allowed.
-func (p *policies) enforcedAllowMatches(q *query, shadow *authz.Decision) bool {
+func (p *policySets) enforcedAllowMatches(q *authzQuery, shadow *authz.Decision) bool {
 	if shadow.Action != authz.Allow || p.Enforced == nil {
 		return false
 	}
-	d := decideByName(p.Enforced, &q.request)
+	d := decideWithSNIVariants(p.Enforced, &q.request)
 	return d.Action == authz.Allow && d.Allowed
 }
 
 // note counts what the rules of p have decided, and writes it into the record, with the reason if that is wanted.
-func (j *judge) note(q *query, p *policies, d *authz.Decision, v *Verdict, record *telemetry.Authz, wanted telemetry.Details) {
-	j.enforced.count(d, p.PerRuleStats)
-	if v.settles(record, d.Action) {
+func (j *filterBase) recordDecision(q *authzQuery, p *policySets, d *authz.Decision, v *PolicyOutcome, record *telemetry.Authz, wanted telemetry.Details) {
+	j.enforcedCounters.countDecision(d, p.PerRuleStats)
+	if v.shouldReplace(record, d.Action) {
 		*record = telemetry.Authz{Verdict: &v.Verdict}
 		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
-			record.Detail = j.denials.why(p.Enforced, q, q.now())
+			record.Detail = j.denials.explainDecision(p.Enforced, q, q.startTime())
 		}
 	}
 	if p.EnforcedAudit.Wants(*d) && p.EnforcedAudit.Stdout {
-		writeAudit(j.out, j.Name(), q, d, false)
+		writeAuditLine(j.auditWriter, j.Name(), q, d, false)
 	}
 }
 
 // httpFilter is the filter's place in a chain.
-type httpFilter struct{ judge }
+type httpFilter struct{ filterBase }
 
 // route is what a route has in the filter's place.
-type route struct{ policies }
+type routeConfig struct{ policySets }
 
 // logHints are the values of access_log_hint: no, yes.
-var logHints = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
+var logHintValues = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
 
 // Request decides.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -237,9 +237,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
-	p, keys, shadowKeys := &f.policies, f.EnforcedKeys, f.ShadowKeys
-	if r, ok := x.PerRoute(f.Name()).(*route); ok {
-		p = &r.policies
+	p, keys, shadowKeys := &f.policySets, f.EnforcedKeys, f.ShadowKeys
+	if r, ok := x.PerRoute(f.Name()).(*routeConfig); ok {
+		p = &r.policySets
 		if p.RulesStatPrefix != "" {
 			keys = p.EnforcedKeys
 		}
@@ -250,24 +250,24 @@ func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
 	if p.Enforced == nil && p.Shadow == nil {
 		return filter.Continue
 	}
-	q := ofRequest(x)
+	q := newRequestQuery(x)
 	defer q.release()
 	if p.Shadow != nil {
-		f.dryRun(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
+		f.evaluateShadowRules(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
 	}
 	if p.Enforced == nil {
 		return filter.Continue
 	}
-	d, v := p.enforcedVerdicts.decide(q)
-	report(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
-	f.note(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
+	d, v := p.enforcedOutcomes.decideAndCount(q)
+	setDecisionMetadata(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
+	f.recordDecision(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
-		x.Metadata.Set(rules.LogNamespace, rules.LogKey, logHints[index(hint)])
+		x.Metadata.Set(rules.LogNamespace, rules.LogKey, logHintValues[boolToIndex(hint)])
 	}
 	switch {
 	case !d.Allowed:
 		x.Record.Policy = d.Policy
-		f.denials.tell(q, v, x.Record.Authz.Detail, nil)
+		f.denials.logDenial(q, v, x.Record.Authz.Detail, nil)
 		return x.Reply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: d.Details})
 	case d.Policy != "" && d.Action != authz.Log:
 		x.Record.Policy = d.Policy

@@ -24,22 +24,22 @@ import (
 )
 
 // one is the JSON of rules with one policy: an RBAC action, permissions and principals.
-func one(action, name, permission, principal string) string {
+func singlePolicyJSON(action, name, permission, principal string) string {
 	return fmt.Sprintf(`{"action":%q,"policies":{%q:{"permissions":[%s],"principals":[%s]}}}`, action, name, permission, principal)
 }
 
-const anybody = `{"any":true}`
+const matchAnyJSON = `{"any":true}`
 
-func method(m string) string {
+func methodPermissionJSON(m string) string {
 	return fmt.Sprintf(`{"header":{"name":":method","string_match":{"exact":%q}}}`, m)
 }
 
-func compile(t testing.TB, stats *metrics.Stats, config string) filter.HTTP {
+func buildHTTPFilter(t testing.TB, stats *metrics.Stats, config string) filter.HTTP {
 	t.Helper()
-	return Build(t, rbac.HTTP(rbac.Options{Stats: stats}), "envoy.filters.http.rbac", Parse(t, &httpv3.RBAC{}, config))
+	return MustCompile(t, rbac.HTTP(rbac.Options{Stats: stats}), "envoy.filters.http.rbac", ParseJSON(t, &httpv3.RBAC{}, config))
 }
 
-func counts(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
+func wantCounters(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
 	t.Helper()
 	for name, n := range want {
 		if got, ok := stats.Lookup(name); !ok || got != n {
@@ -48,15 +48,15 @@ func counts(t testing.TB, stats *metrics.Stats, want map[string]uint64) {
 	}
 }
 
-func get(x *filter.Exchange, key string) string {
-	return x.Metadata.Get(ns, key).GetStringValue()
+func metadataString(x *filter.Exchange, key string) string {
+	return x.Metadata.Get(httpMetadataNamespace, key).GetStringValue()
 }
 
-const ns = "envoy.filters.http.rbac"
+const httpMetadataNamespace = "envoy.filters.http.rbac"
 
 func TestAllowAndDeny(t *testing.T) {
 	stats := metrics.NewStats()
-	f := compile(t, stats, `{"rules":`+one("ALLOW", "ns[a]-policy[get only]-rule[0]", method("GET"), anybody)+`}`)
+	f := buildHTTPFilter(t, stats, `{"rules":`+singlePolicyJSON("ALLOW", "ns[a]-policy[get only]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
@@ -65,8 +65,8 @@ func TestAllowAndDeny(t *testing.T) {
 	if x.Record.Policy != "ns[a]-policy[get only]-rule[0]" {
 		t.Errorf("policy %q", x.Record.Policy)
 	}
-	if get(x, "enforced_engine_result") != "allowed" || get(x, "enforced_effective_policy_id") != x.Record.Policy {
-		t.Errorf("metadata %v", x.Metadata.Struct(ns))
+	if metadataString(x, "enforced_engine_result") != "allowed" || metadataString(x, "enforced_effective_policy_id") != x.Record.Policy {
+		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
 
 	x = New("POST", "/")
@@ -77,14 +77,14 @@ func TestAllowAndDeny(t *testing.T) {
 	if r.Status != 403 || r.Body != "RBAC: access denied" || r.Details != "rbac_access_denied_matched_policy[none]" || r.Flag != 0 {
 		t.Errorf("%+v", r)
 	}
-	if x.Record.Policy != "" || get(x, "enforced_engine_result") != "denied" || x.Metadata.Get(ns, "enforced_effective_policy_id") != nil {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(ns))
+	if x.Record.Policy != "" || metadataString(x, "enforced_engine_result") != "denied" || x.Metadata.Get(httpMetadataNamespace, "enforced_effective_policy_id") != nil {
+		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
 	}
-	counts(t, stats, map[string]uint64{"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0})
+	wantCounters(t, stats, map[string]uint64{"http.rbac.allowed": 1, "http.rbac.denied": 1, "http.rbac.shadow_allowed": 0, "http.rbac.shadow_denied": 0})
 }
 
 func TestDenyNamesThePolicy(t *testing.T) {
-	f := compile(t, metrics.NewStats(), `{"rules":`+one("DENY", "ns[a]-policy[no post]-rule[0]", method("POST"), anybody)+`}`)
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "ns[a]-policy[no post]-rule[0]", methodPermissionJSON("POST"), matchAnyJSON)+`}`)
 	x := New("POST", "/")
 	if f.Request(x) != filter.Stop {
 		t.Fatal("POST was allowed")
@@ -99,7 +99,7 @@ func TestDenyNamesThePolicy(t *testing.T) {
 
 // Where routes do not look at path parameters, policy does not either: /admin;x is served as /admin.
 func TestPathParameters(t *testing.T) {
-	f := compile(t, metrics.NewStats(), `{"rules":`+one("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, anybody)+`}`)
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "no admin", `{"url_path":{"path":{"exact":"/admin"}}}`, matchAnyJSON)+`}`)
 	for path, denied := range map[string][2]bool{"/admin": {true, true}, "/admin;x": {false, true}, "/admin;x?a": {false, true}, "/other;x": {false, false}} {
 		for ignored, want := range map[bool]bool{false: denied[0], true: denied[1]} {
 			x := New("GET", path)
@@ -112,8 +112,8 @@ func TestPathParameters(t *testing.T) {
 }
 
 // A policy sees that a request asks for another protocol, which the front end has taken off the headers.
-func TestUpgradeIsAHeader(t *testing.T) {
-	protocol := compile(t, metrics.NewStats(), `{"rules":`+one("ALLOW", "p", `{"header":{"name":":protocol","present_match":true}}`, anybody)+`}`)
+func TestPolicySeesUpgradeHeaders(t *testing.T) {
+	protocol := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", `{"header":{"name":":protocol","present_match":true}}`, matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	x.Request.Upgrade = "websocket"
 	if protocol.Request(x) != filter.Stop {
@@ -122,7 +122,7 @@ func TestUpgradeIsAHeader(t *testing.T) {
 	for _, header := range []string{
 		`{"header":{"name":"upgrade","string_match":{"exact":"websocket"}}}`, `{"header":{"name":"connection","string_match":{"exact":"Upgrade"}}}`,
 	} {
-		f := compile(t, metrics.NewStats(), `{"rules":`+one("DENY", "no websockets", header, anybody)+`}`)
+		f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("DENY", "no websockets", header, matchAnyJSON)+`}`)
 		x := New("GET", "/")
 		if f.Request(x) != filter.Continue {
 			t.Error("a plain request was denied")
@@ -137,40 +137,40 @@ func TestUpgradeIsAHeader(t *testing.T) {
 
 // Rules that are absent enforce nothing; rules that are there and empty deny everything.
 func TestAbsentAndEmptyRules(t *testing.T) {
-	if compile(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
+	if buildHTTPFilter(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"istio_dry_run_allow_"}`).Request(New("GET", "/")) != filter.Continue {
 		t.Error("no rules: denied")
 	}
-	if compile(t, metrics.NewStats(), `{"rules":{}}`).Request(New("GET", "/")) != filter.Stop {
+	if buildHTTPFilter(t, metrics.NewStats(), `{"rules":{}}`).Request(New("GET", "/")) != filter.Stop {
 		t.Error("empty rules: allowed")
 	}
 }
 
 func TestShadowRulesReportOnly(t *testing.T) {
 	stats := metrics.NewStats()
-	f := compile(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
-		one("DENY", "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]", method("GET"), anybody)+`}`)
+	f := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+
+		singlePolicyJSON("DENY", "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("shadow rules denied")
 	}
-	if get(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
-		get(x, "istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
-		t.Errorf("metadata %v", x.Metadata.Struct(ns))
+	if metadataString(x, "istio_ext_authz_shadow_engine_result") != "denied" ||
+		metadataString(x, "istio_ext_authz_shadow_effective_policy_id") != "istio-ext-authz-opa-ns[a]-policy[p]-rule[0]" {
+		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
 	if x.Record.Policy != "" {
 		t.Errorf("a shadow policy decided: %q", x.Record.Policy)
 	}
 	// A second filter of the chain whose rules do not match leaves the first one's policy.
-	g := compile(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+one("DENY", "other", method("PUT"), anybody)+`}`)
+	g := buildHTTPFilter(t, stats, `{"shadow_rules_stat_prefix":"istio_ext_authz_","shadow_rules":`+singlePolicyJSON("DENY", "other", methodPermissionJSON("PUT"), matchAnyJSON)+`}`)
 	g.Request(x)
-	if get(x, "istio_ext_authz_shadow_effective_policy_id") == "" || get(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
-		t.Errorf("metadata %v", x.Metadata.Struct(ns))
+	if metadataString(x, "istio_ext_authz_shadow_effective_policy_id") == "" || metadataString(x, "istio_ext_authz_shadow_engine_result") != "allowed" {
+		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
-	counts(t, stats, map[string]uint64{"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1})
+	wantCounters(t, stats, map[string]uint64{"http.rbac.istio_ext_authz_.shadow_denied": 1, "http.rbac.istio_ext_authz_.shadow_allowed": 1})
 }
 
-func TestLogRulesHintAndDecideNothing(t *testing.T) {
-	f := compile(t, metrics.NewStats(), `{"rules":`+one("LOG", "audit", method("GET"), anybody)+`}`)
+func TestLogActionOnlySetsHint(t *testing.T) {
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	for m, want := range map[string]bool{"GET": true, "PUT": false} {
 		x := New(m, "/")
 		if f.Request(x) != filter.Continue || x.Record.Policy != "" {
@@ -259,12 +259,12 @@ func TestAttributes(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			if c.permission == "" {
-				c.permission = anybody
+				c.permission = matchAnyJSON
 			}
 			if c.principal == "" {
-				c.principal = anybody
+				c.principal = matchAnyJSON
 			}
-			f := compile(t, metrics.NewStats(), `{"rules":`+one("ALLOW", "p", c.permission, c.principal)+`}`)
+			f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+singlePolicyJSON("ALLOW", "p", c.permission, c.principal)+`}`)
 			x := New("GET", "/")
 			if c.change != nil {
 				c.change(x)
@@ -286,42 +286,42 @@ func TestAttributes(t *testing.T) {
 func TestPerRoute(t *testing.T) {
 	stats := metrics.NewStats()
 	c := rbac.HTTP(rbac.Options{Stats: stats})
-	f := compile(t, stats, `{"rules_stat_prefix":"mine_","rules":`+one("ALLOW", "p", method("GET"), anybody)+`}`)
+	f := buildHTTPFilter(t, stats, `{"rules_stat_prefix":"mine_","rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	route := func(config string) any {
-		r, err := c.NewRoute(Parse(t, &httpv3.RBACPerRoute{}, config))
+		r, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return r
 	}
 	x := New("PUT", "/")
-	Route(x, route(`{"rbac":{"rules":`+one("ALLOW", "put", method("PUT"), anybody)+`}}`))
-	if f.Request(x) != filter.Continue || x.Record.Policy != "put" || get(x, "mine_enforced_engine_result") != "allowed" {
-		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(ns))
+	SetPerRoute(x, route(`{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "put", methodPermissionJSON("PUT"), matchAnyJSON)+`}}`))
+	if f.Request(x) != filter.Continue || x.Record.Policy != "put" || metadataString(x, "mine_enforced_engine_result") != "allowed" {
+		t.Errorf("policy %q, metadata %v", x.Record.Policy, x.Metadata.Struct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
-	Route(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
-	if f.Request(x) != filter.Stop || get(x, "other_enforced_engine_result") != "denied" {
-		t.Errorf("metadata %v", x.Metadata.Struct(ns))
+	SetPerRoute(x, route(`{"rbac":{"rules_stat_prefix":"other_","rules":{}}}`))
+	if f.Request(x) != filter.Stop || metadataString(x, "other_enforced_engine_result") != "denied" {
+		t.Errorf("metadata %v", x.Metadata.Struct(httpMetadataNamespace))
 	}
 	x = New("PUT", "/")
-	Route(x, route(`{}`))
+	SetPerRoute(x, route(`{}`))
 	if f.Request(x) != filter.Continue {
 		t.Error("a route without rbac enforces nothing")
 	}
-	if _, err := c.NewRoute(Parse(t, &httpv3.RBACPerRoute{}, `{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil || !strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
+	if _, err := c.NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}}`)); err == nil || !strings.Contains(err.Error(), "rbac.matcher.on_no_match.keep_matching") {
 		t.Errorf("error %v", err)
 	}
 }
 
 // What cannot be honoured is an error, so that the chain is refused.
-func TestRefused(t *testing.T) {
+func TestUnsupportedConfigIsRejected(t *testing.T) {
 	for _, config := range []string{
 		`{"matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"shadow_matcher":{"on_no_match":{"keep_matching":true,"matcher":{}}}}`,
 		`{"rules":{"policies":{"p":{"permissions":[{"any":true}],"principals":[{"any":true}],"condition":{}}}}}`,
 	} {
-		if f, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n", Parse(t, &httpv3.RBAC{}, config)); err == nil {
+		if f, err := rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}).New("n", ParseJSON(t, &httpv3.RBAC{}, config)); err == nil {
 			t.Errorf("%s compiled to %v", config, f)
 		}
 	}
@@ -330,11 +330,11 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-func TestNetwork(t *testing.T) {
+func TestNetworkFilter(t *testing.T) {
 	stats := metrics.NewStats()
-	f := Build(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: stats}), "envoy.filters.network.rbac", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",
 		"shadow_rules_stat_prefix":"istio_dry_run_allow_","shadow_rules":{},"rules":`+
-		one("DENY", "ns[a]-policy[no 9000]-rule[0]", `{"destination_port":9000}`, `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
+		singlePolicyJSON("DENY", "ns[a]-policy[no 9000]-rule[0]", `{"destination_port":9000}`, `{"filter_state":{"key":"io.istio.peer_principal","string_match":{"prefix":"spiffe://cluster.local/"}}}`)+`}`))
 	conn := New("GET", "/").Conn
 	if d := f.Connect(conn); d != nil {
 		t.Errorf("port 80: %+v", d)
@@ -343,19 +343,19 @@ func TestNetwork(t *testing.T) {
 	if d := f.Connect(conn); d == nil || d.Details != "rbac_access_denied_matched_policy[ns[a]-policy[no_9000]-rule[0]]" || d.Flag != 0 {
 		t.Errorf("port 9000: %+v", d)
 	}
-	counts(t, stats, map[string]uint64{"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2})
+	wantCounters(t, stats, map[string]uint64{"tcp.rbac.allowed": 1, "tcp.rbac.denied": 1, "tcp.rbac.istio_dry_run_allow_.shadow_denied": 2})
 	if len(Notes(f)) != 1 {
 		t.Errorf("notes %q", Notes(f))
 	}
-	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("ALLOW", "p", method("GET"), anybody)+`}`)); err == nil {
+	if _, err := rbac.Network(rbac.Options{Stats: stats}).New("n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+singlePolicyJSON("ALLOW", "p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)); err == nil {
 		t.Error("header rules compiled for a connection")
 	}
 }
 
-const action = `{"action":{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.config.rbac.v3.Action","name":%q,"action":%q}}}`
+const matcherActionFormat = `{"action":{"name":"a","typed_config":{"@type":"type.googleapis.com/envoy.config.rbac.v3.Action","name":%q,"action":%q}}}`
 
 // byHeader is a tree with an action for each value of header x.
-func byHeader(action map[string]string) string {
+func headerMatcherTreeJSON(action map[string]string) string {
 	var entries []string
 	for value, on := range action {
 		entries = append(entries, fmt.Sprintf("%q:%s", value, on))
@@ -366,8 +366,8 @@ func byHeader(action map[string]string) string {
 
 // What a real Envoy 1.40 answers and writes for the same tree.
 func TestMatcherTree(t *testing.T) {
-	tree := byHeader(map[string]string{"1": fmt.Sprintf(action, "log it", "LOG"), "2": fmt.Sprintf(action, "deny it", "DENY"), "3": fmt.Sprintf(action, "allow it", "ALLOW")})
-	f := compile(t, metrics.NewStats(), `{"rules":{},"matcher":`+tree+`,"shadow_matcher":`+tree+`}`)
+	tree := headerMatcherTreeJSON(map[string]string{"1": fmt.Sprintf(matcherActionFormat, "log it", "LOG"), "2": fmt.Sprintf(matcherActionFormat, "deny it", "DENY"), "3": fmt.Sprintf(matcherActionFormat, "allow it", "ALLOW")})
+	f := buildHTTPFilter(t, metrics.NewStats(), `{"rules":{},"matcher":`+tree+`,"shadow_matcher":`+tree+`}`)
 	for _, c := range []struct {
 		value, policy, details, hint string
 	}{
@@ -382,9 +382,9 @@ func TestMatcherTree(t *testing.T) {
 			t.Errorf("%s: passed %v, details %q", c.value, passed, details)
 		}
 		result := map[bool]string{true: "allowed", false: "denied"}[passed]
-		if get(x, "enforced_effective_policy_id") != c.policy || get(x, "enforced_engine_result") != result ||
-			get(x, "shadow_effective_policy_id") != c.policy || get(x, "shadow_engine_result") != result {
-			t.Errorf("%s: metadata %v", c.value, x.Metadata.Struct(ns))
+		if metadataString(x, "enforced_effective_policy_id") != c.policy || metadataString(x, "enforced_engine_result") != result ||
+			metadataString(x, "shadow_effective_policy_id") != c.policy || metadataString(x, "shadow_engine_result") != result {
+			t.Errorf("%s: metadata %v", c.value, x.Metadata.Struct(httpMetadataNamespace))
 		}
 		hint := ""
 		if v := x.Metadata.Get("envoy.common", "access_log_hint"); v != nil {
@@ -402,12 +402,12 @@ func TestMatcherTree(t *testing.T) {
 // Counters per policy have Envoy's names, and only those that were counted are there.
 func TestPerRuleStats(t *testing.T) {
 	stats := metrics.NewStats()
-	f := compile(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+one("ALLOW", "ns[a]-policy[b c.d]-rule[0]", method("GET"), anybody)+
-		`,"shadow_rules":`+one("DENY", "sh.p", method("GET"), anybody)+`}`)
+	f := buildHTTPFilter(t, stats, `{"track_per_rule_stats":true,"rules_stat_prefix":"r_","rules":`+singlePolicyJSON("ALLOW", "ns[a]-policy[b c.d]-rule[0]", methodPermissionJSON("GET"), matchAnyJSON)+
+		`,"shadow_rules":`+singlePolicyJSON("DENY", "sh.p", methodPermissionJSON("GET"), matchAnyJSON)+`}`)
 	f.Request(New("GET", "/"))
 	f.Request(New("GET", "/"))
 	f.Request(New("PUT", "/"))
-	counts(t, stats, map[string]uint64{
+	wantCounters(t, stats, map[string]uint64{
 		"http.rbac.r_.allowed": 2, "http.rbac.r_.denied": 1, "http.rbac.shadow_denied": 2, "http.rbac.shadow_allowed": 1,
 		"http.rbac.r_.policy.ns[a]-policy[b c.d]-rule[0].allowed": 2, "http.rbac.policy.sh.p.shadow_denied": 2,
 	})
@@ -416,16 +416,16 @@ func TestPerRuleStats(t *testing.T) {
 	}
 	// A route may turn it off, or on.
 	x := New("GET", "/")
-	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(Parse(t, &httpv3.RBACPerRoute{}, `{"rbac":{"rules":`+one("ALLOW", "route", method("GET"), anybody)+`}}`))
+	r, err := rbac.HTTP(rbac.Options{Stats: stats}).NewRoute(ParseJSON(t, &httpv3.RBACPerRoute{}, `{"rbac":{"rules":`+singlePolicyJSON("ALLOW", "route", methodPermissionJSON("GET"), matchAnyJSON)+`}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	Route(x, r)
+	SetPerRoute(x, r)
 	f.Request(x)
 	if _, ok := stats.Lookup("http.rbac.r_.policy.route.allowed"); ok {
 		t.Error("the route did not ask for counters per policy")
 	}
-	counts(t, stats, map[string]uint64{"http.rbac.r_.allowed": 3})
+	wantCounters(t, stats, map[string]uint64{"http.rbac.r_.allowed": 3})
 }
 
 func TestAudit(t *testing.T) {
@@ -434,12 +434,12 @@ func TestAudit(t *testing.T) {
 			{"name":"s","typed_config":{"@type":"type.googleapis.com/envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog"}}}]}}`
 	}
 	var out strings.Builder
-	o := rbac.Options{Stats: metrics.NewStats(), Audit: &out}
-	f := Build(t, rbac.HTTP(o), "my-filter", Parse(t, &httpv3.RBAC{}, `{"rules":`+audited(one("ALLOW", "get", method("GET"), anybody), "ON_DENY")+
-		`,"shadow_rules":`+audited(one("DENY", "dry", method("GET"), anybody), "ON_DENY_AND_ALLOW")+`}`))
+	o := rbac.Options{Stats: metrics.NewStats(), AuditWriter: &out}
+	f := MustCompile(t, rbac.HTTP(o), "my-filter", ParseJSON(t, &httpv3.RBAC{}, `{"rules":`+audited(singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY")+
+		`,"shadow_rules":`+audited(singlePolicyJSON("DENY", "dry", methodPermissionJSON("GET"), matchAnyJSON), "ON_DENY_AND_ALLOW")+`}`))
 	f.Request(New("GET", "/a?token=secret"))
 	f.Request(New("PUT", "/b"))
-	network := Build(t, rbac.Network(o), "tcp-filter", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited(one("ALLOW", "p", `{"destination_port":1}`, anybody), "ON_DENY")+`}`))
+	network := MustCompile(t, rbac.Network(o), "tcp-filter", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited(singlePolicyJSON("ALLOW", "p", `{"destination_port":1}`, matchAnyJSON), "ON_DENY")+`}`))
 	network.Connect(New("GET", "/").Conn)
 
 	var got []string
@@ -464,14 +464,14 @@ func TestAudit(t *testing.T) {
 }
 
 func TestDelayDeny(t *testing.T) {
-	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
+	f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","delay_deny":"0.5s","rules":{}}`))
 	if d := f.Connect(New("GET", "/").Conn); d == nil || d.Delay != 500*time.Millisecond {
 		t.Errorf("%+v", d)
 	}
 }
 
 // TestIstiod runs the filters that a real istiod sent for: "only GET is allowed" at a Service with HTTP and TCP ports.
-func TestIstiod(t *testing.T) {
+func TestRecordedIstiodConfig(t *testing.T) {
 	text, err := os.ReadFile("testdata/istiod.json")
 	if err != nil {
 		t.Fatal(err)
@@ -496,13 +496,13 @@ func TestIstiod(t *testing.T) {
 		switch m := m.(type) {
 		case *httpv3.RBAC:
 			seen["http"]++
-			f := Build(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.http.rbac", m)
+			f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.http.rbac", m)
 			if f.Request(New("GET", "/hello")) != filter.Continue || f.Request(New("POST", "/hello")) != filter.Stop {
 				t.Errorf("%s: GET must pass, POST not", e.Chain)
 			}
 		case *networkv3.RBAC:
 			seen["tcp"]++
-			f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
+			f := MustCompile(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "envoy.filters.network.rbac", m)
 			if d := f.Connect(New("GET", "/").Conn); d == nil || d.Details != "rbac_access_denied_matched_policy[none]" {
 				t.Errorf("%s: an ALLOW policy about HTTP must deny TCP: %+v", e.Chain, d)
 			}

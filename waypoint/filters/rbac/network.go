@@ -32,22 +32,22 @@ func Network(o Options) filter.Compiler[filter.Network] {
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newJudge(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
+			return &networkFilter{newFilterBase(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
 		},
 	}
 }
 
 type networkFilter struct {
-	judge
-	serverName bool
+	filterBase
+	needsServerName bool
 }
 
 // ReadsServerName implements [filter.ServerNameReader].
-func (f *networkFilter) ReadsServerName() bool { return f.serverName }
+func (f *networkFilter) ReadsServerName() bool { return f.needsServerName }
 
 func (f *networkFilter) Notes() []string {
 	notes := slices.Clone(f.Filter.Notes)
-	if f.Shadow != nil && f.ShadowRulesStatPrefix != markPrefix {
+	if f.Shadow != nil && f.ShadowRulesStatPrefix != extAuthzStatPrefix {
 		notes = append(notes, "shadow rules: results are counted in metrics but are not available to access logs as dynamic metadata")
 	}
 	return notes
@@ -55,26 +55,26 @@ func (f *networkFilter) Notes() []string {
 
 // takenAsTCP tells whoever has a policy about methods why it denies all connections: istiod leaves such rules out of what allows, and makes rules that deny
 // without them.
-const takenAsTCP = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
+const tcpPortHint = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
 
 // Connect decides.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	if f.Enforced == nil && f.Shadow == nil {
 		return nil
 	}
-	q := ofConn(c)
+	q := newConnQuery(c)
 	defer q.release()
 	if f.Shadow != nil {
-		f.dryRun(q, &f.policies, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
+		f.evaluateShadowRules(q, &f.policySets, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
 	}
 	if f.Enforced == nil {
 		return nil
 	}
-	d, v := f.enforcedVerdicts.decide(q)
-	f.note(q, &f.policies, &d, v, &c.Authz, c.Wanted)
+	d, v := f.enforcedOutcomes.decideAndCount(q)
+	f.recordDecision(q, &f.policySets, &d, v, &c.Authz, c.WantedDetails)
 	if d.Allowed {
 		return nil
 	}
-	f.denials.tell(q, v, cmp.Or(c.Authz.Detail, v.Reason())+takenAsTCP, nil)
+	f.denials.logDenial(q, v, cmp.Or(c.Authz.Detail, v.Reason())+tcpPortHint, nil)
 	return &filter.Denial{Details: d.Details, Delay: f.DelayDeny}
 }

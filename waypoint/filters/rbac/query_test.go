@@ -11,7 +11,7 @@ import (
 
 // What a policy may ask about, it is told: a request that has everything fills every field of the query. A field that is new in authz.Request has to be
 // filled here, or named with the reason why a waypoint never has it.
-func TestQueryHasEverything(t *testing.T) {
+func TestQueryFillsAllRequestFields(t *testing.T) {
 	never := []string{
 		"PeerUnknown", // tunnels take mutual TLS
 		"OtherPaths",  // the endpoint gets the path that policy has seen
@@ -20,7 +20,7 @@ func TestQueryHasEverything(t *testing.T) {
 	x.Conn.TLS, x.Conn.PeerURISAN, x.Conn.RequestedServerName = true, filtertest.Principal, "shop.example"
 	x.IgnorePathParameters = true
 	x.Claimed = netip.MustParseAddr("192.0.2.1")
-	q := ofRequest(x)
+	q := newRequestQuery(x)
 	request := reflect.ValueOf(&q.request).Elem()
 	for i := range request.NumField() {
 		name := request.Type().Field(i).Name
@@ -29,7 +29,7 @@ func TestQueryHasEverything(t *testing.T) {
 		}
 	}
 	q.release()
-	if left := filtertest.Left(q); len(left) > 0 {
+	if left := filtertest.DirtyFields(q); len(left) > 0 {
 		t.Errorf("the next request finds %v", left)
 	}
 }

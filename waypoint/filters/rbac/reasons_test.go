@@ -16,13 +16,13 @@ import (
 )
 
 // denyingGet is a policy that denies GET, and requests with one of so many headers.
-func denyingGet(t *testing.T, headers int) *authz.PolicySet {
+func newDenyGetPolicySet(t *testing.T, headers int) *authz.PolicySet {
 	t.Helper()
 	permissions := []string{`{"header":{"name":":method","string_match":{"exact":"GET"}}}`}
 	for i := range headers {
 		permissions = append(permissions, fmt.Sprintf(`{"header":{"name":"x-%d","present_match":true}}`, i))
 	}
-	f, err := rules.FromHTTP(filtertest.Parse(t, &httpv3.RBAC{},
+	f, err := rules.FromHTTP(filtertest.ParseJSON(t, &httpv3.RBAC{},
 		`{"rules":{"action":"DENY","policies":{"p":{"permissions":[`+strings.Join(permissions, ",")+`],"principals":[{"any":true}]}}}}`))
 	if err != nil {
 		t.Fatal(err)
@@ -31,13 +31,13 @@ func denyingGet(t *testing.T, headers int) *authz.PolicySet {
 }
 
 // A reason looks at a thousand clauses at most, and at no more than there is time for. With fewer than it needs, it only names the policy.
-func TestLimitsOfAReason(t *testing.T) {
+func TestReasonClauseLimits(t *testing.T) {
 	const (
 		named     = "DENY policy p matched (the rule is too large to explain in the log)"
 		explained = `DENY policy p matched: method is "GET"`
 	)
 	at := time.Unix(1, 0)
-	q := ofRequest(filtertest.New("GET", "/"))
+	q := newRequestQuery(filtertest.New("GET", "/"))
 	defer q.release()
 	for _, c := range []struct {
 		headers int
@@ -45,37 +45,37 @@ func TestLimitsOfAReason(t *testing.T) {
 		want    string
 	}{
 		{1, 0, ""},
-		{1, reasonCost, ""},
-		{1, reasonCost + 1, named},
-		{1, reasonCost + 10, explained},
+		{1, reasonBaseCost, ""},
+		{1, reasonBaseCost + 1, named},
+		{1, reasonBaseCost + 10, explained},
 		{990, clausesPerSecond, explained},
 		{1000, clausesPerSecond, named},
 	} {
-		d := &Denials{clauses: limiter{left: c.left, at: at}}
-		if got := d.why(denyingGet(t, c.headers), q, at); got != c.want {
+		d := &DenialLogger{clauseBudget: tokenBucket{tokens: c.left, lastRefill: at}}
+		if got := d.explainDecision(newDenyGetPolicySet(t, c.headers), q, at); got != c.want {
 			t.Errorf("%d headers, time for %v clauses: %q, want %q", c.headers, c.left, got, c.want)
 		}
 	}
 }
 
 // A reason costs its sentence and the clauses that it has looked at.
-func TestCostOfAReason(t *testing.T) {
-	at, set := time.Unix(1, 0), denyingGet(t, 10)
-	q := ofRequest(filtertest.New("GET", "/"))
+func TestReasonBudgetCost(t *testing.T) {
+	at, set := time.Unix(1, 0), newDenyGetPolicySet(t, 10)
+	q := newRequestQuery(filtertest.New("GET", "/"))
 	defer q.release()
-	d := &Denials{clauses: limiter{left: 5000, at: at}}
-	d.why(set, q, at)
-	if want := 5000 - reasonCost - set.Why(&q.request, clausesPerReason).Spent; d.clauses.left != float64(want) {
-		t.Errorf("%v clauses are left, want %d", d.clauses.left, want)
+	d := &DenialLogger{clauseBudget: tokenBucket{tokens: 5000, lastRefill: at}}
+	d.explainDecision(set, q, at)
+	if want := 5000 - reasonBaseCost - set.Why(&q.request, maxClausesPerReason).Spent; d.clauseBudget.tokens != float64(want) {
+		t.Errorf("%v clauses are left, want %d", d.clauseBudget.tokens, want)
 	}
 }
 
 // The bucket is full at first, and fills up with what comes in two seconds. Requests may come to it in another order than they began.
-func TestTimeForReasons(t *testing.T) {
-	var l limiter
+func TestTokenBucket(t *testing.T) {
+	var l tokenBucket
 	for _, step := range []struct {
-		at          time.Duration
-		asked, want int
+		at              time.Duration
+		requested, want int
 	}{
 		{0, 150, 150},
 		{0, 150, 50},
@@ -85,20 +85,20 @@ func TestTimeForReasons(t *testing.T) {
 		{time.Second, 1000, 70},          // and does not count twice
 		{time.Hour, 1000, 200},
 	} {
-		if got := l.take(time.Unix(1, 0).Add(step.at), 100, step.asked); got != step.want {
-			t.Errorf("at %v: %d of %d, want %d", step.at, got, step.asked, step.want)
+		if got := l.take(time.Unix(1, 0).Add(step.at), 100, step.requested); got != step.want {
+			t.Errorf("at %v: %d of %d, want %d", step.at, got, step.requested, step.want)
 		}
 	}
 }
 
 // The time of a denial is when its request began. The clock is read only where that is not known.
-func TestTimeOfADenial(t *testing.T) {
+func TestDenialUsesRequestStartTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		x := filtertest.New("GET", "/")
 		began := time.Unix(1, 0)
 		for start, want := range map[time.Time]time.Time{began: began, {}: time.Now()} {
 			x.Record.Start = start
-			if got := (&query{x: x}).now(); !got.Equal(want) {
+			if got := (&authzQuery{exchange: x}).startTime(); !got.Equal(want) {
 				t.Errorf("began at %v: %v, want %v", start, got, want)
 			}
 		}
@@ -106,7 +106,7 @@ func TestTimeOfADenial(t *testing.T) {
 }
 
 func TestAuditGoesToStandardOutputByDefault(t *testing.T) {
-	if got := (Options{}).withDefaults().Audit; got != os.Stdout {
+	if got := (Options{}).withDefaults().AuditWriter; got != os.Stdout {
 		t.Errorf("it goes to %v", got)
 	}
 }

@@ -18,32 +18,32 @@ var (
 
 // MarksRequests implements [filter.Policy]. Shadow rules other than Istio's dry
 // runs are assumed to select requests for a later filter.
-func (j *judge) MarksRequests() bool {
+func (j *filterBase) MarksRequests() bool {
 	return j.Shadow != nil && !strings.HasPrefix(j.ShadowRulesStatPrefix, dryRunPrefix)
 }
 
 // Reevaluate implements [filter.Policy]. It logs a denial, so that the operator
 // can see why a stream or session was reset.
-func (j *judge) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
+func (j *filterBase) Reevaluate(x *filter.Exchange, stale bool) (denial *filter.Denial, certain bool) {
 	if j.Enforced == nil {
 		return nil, true
 	}
-	var q *query
+	var q *authzQuery
 	if x.Request != nil {
-		q = ofRequest(x)
+		q = newRequestQuery(x)
 	} else {
-		q = ofConn(x.Conn)
+		q = newConnQuery(x.Conn)
 	}
 	defer q.release()
-	d := decideByName(j.Enforced, &q.request)
+	d := decideWithSNIVariants(j.Enforced, &q.request)
 	if q.readRoute || stale && q.readFilterOutput {
 		return nil, false
 	}
 	if d.Allowed {
 		return nil, true
 	}
-	v := j.enforcedVerdicts.of(&d)
-	reason := j.denials.why(j.Enforced, q, q.now())
-	j.denials.tell(q, v, cmp.Or(reason, v.Reason()), nil)
+	v := j.enforcedOutcomes.lookup(&d)
+	reason := j.denials.explainDecision(j.Enforced, q, q.startTime())
+	j.denials.logDenial(q, v, cmp.Or(reason, v.Reason()), nil)
 	return &filter.Denial{Details: d.Details, Authz: telemetry.Authz{Verdict: &v.Verdict, Detail: reason}}, true
 }

@@ -17,7 +17,7 @@ func readsServerName(c *networkv3.RBAC) bool {
 	}
 	for _, rules := range []*rbacv3.RBAC{c.GetRules(), c.GetShadowRules()} {
 		for _, policy := range rules.GetPolicies() {
-			if policy.GetCondition() != nil || policy.GetCheckedCondition() != nil || slices.ContainsFunc(policy.GetPermissions(), asksServerName) {
+			if policy.GetCondition() != nil || policy.GetCheckedCondition() != nil || slices.ContainsFunc(policy.GetPermissions(), permissionReadsServerName) {
 				return true
 			}
 		}
@@ -25,16 +25,16 @@ func readsServerName(c *networkv3.RBAC) bool {
 	return false
 }
 
-func asksServerName(p *rbacv3.Permission) bool {
+func permissionReadsServerName(p *rbacv3.Permission) bool {
 	switch rule := p.GetRule().(type) {
 	case *rbacv3.Permission_RequestedServerName:
 		return true
 	case *rbacv3.Permission_AndRules:
-		return slices.ContainsFunc(rule.AndRules.GetRules(), asksServerName)
+		return slices.ContainsFunc(rule.AndRules.GetRules(), permissionReadsServerName)
 	case *rbacv3.Permission_OrRules:
-		return slices.ContainsFunc(rule.OrRules.GetRules(), asksServerName)
+		return slices.ContainsFunc(rule.OrRules.GetRules(), permissionReadsServerName)
 	case *rbacv3.Permission_NotRule:
-		return asksServerName(rule.NotRule)
+		return permissionReadsServerName(rule.NotRule)
 	case *rbacv3.Permission_Matcher:
 		return true // an extension
 	}
@@ -43,7 +43,7 @@ func asksServerName(p *rbacv3.Permission) bool {
 
 // decideByName decides. A name with a dot at its end, which no TLS client should send (RFC 6066, 3), is another one to Envoy and the same to many
 // servers: it has to pass both with and without its dot.
-func decideByName(set *authz.PolicySet, r *authz.Request) authz.Decision {
+func decideWithSNIVariants(set *authz.PolicySet, r *authz.Request) authz.Decision {
 	d := set.Decide(r)
 	if d.Allowed && strings.HasSuffix(r.ServerName, ".") {
 		name := r.ServerName

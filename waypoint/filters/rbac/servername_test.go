@@ -11,7 +11,7 @@ import (
 )
 
 // A connection waits for the client's TLS hello where a policy may ask for the name in it, and only there.
-func TestWhoReadsTheServerName(t *testing.T) {
+func TestReadsServerName(t *testing.T) {
 	const name = `{"requested_server_name":{"exact":"a"}}`
 	for permission, want := range map[string]bool{
 		`{"any":true}`:              false,
@@ -23,18 +23,18 @@ func TestWhoReadsTheServerName(t *testing.T) {
 		`{"and_rules":{"rules":[{"any":true},{"not_rule":{"any":true}}]}}`: false,
 	} {
 		for _, field := range []string{"rules", "shadow_rules"} {
-			f := filtertest.Build(t, Network(Options{Stats: metrics.NewStats()}), "rbac", filtertest.Parse(t, &networkv3.RBAC{},
+			f := filtertest.MustCompile(t, Network(Options{Stats: metrics.NewStats()}), "rbac", filtertest.ParseJSON(t, &networkv3.RBAC{},
 				`{"stat_prefix":"tcp.","`+field+`":{"policies":{"p":{"permissions":[`+permission+`],"principals":[{"any":true}]}}}}`))
 			if got := f.(filter.ServerNameReader).ReadsServerName(); got != want {
 				t.Errorf("%s %s: %v", field, permission, got)
 			}
 		}
 	}
-	if !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) || !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
+	if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) || !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
 		t.Error("a matcher tree may ask for it")
 	}
 	for _, policy := range []string{`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`} {
-		if !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
+		if !readsServerName(filtertest.ParseJSON(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
 			t.Errorf("%s may ask for it", policy)
 		}
 	}

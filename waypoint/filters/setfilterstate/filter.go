@@ -43,8 +43,8 @@ import (
 
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, c *httpv3.Config) (filter.HTTP, error) {
-		entries, err := compile("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
+	return filter.NewCompiler(func(name filter.Named, c *httpv3.Config) (filter.HTTP, error) {
+		entries, err := compileValues("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
@@ -54,15 +54,15 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 
 // Network returns the compiler of the network filter.
 func Network(o format.Options) filter.Compiler[filter.Network] {
-	return filter.Of(func(name filter.Named, c *networkv3.Config) (filter.Network, error) {
+	return filter.NewCompiler(func(name filter.Named, c *networkv3.Config) (filter.Network, error) {
 		if len(c.GetOnDownstreamData()) > 0 {
 			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 		}
-		entries, err := compile("on_new_connection[%d].%w", c.GetOnNewConnection(), o)
+		entries, err := compileValues("on_new_connection[%d].%w", c.GetOnNewConnection(), o)
 		if err != nil {
 			return nil, err
 		}
-		handshake, err := compile("on_downstream_tls_handshake[%d].%w", c.GetOnDownstreamTlsHandshake(), o)
+		handshake, err := compileValues("on_downstream_tls_handshake[%d].%w", c.GetOnDownstreamTlsHandshake(), o)
 		if err != nil {
 			return nil, err
 		}
@@ -70,14 +70,14 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()), func(v *commonv3.FilterStateValue) bool {
 			return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()), "REQUESTED_SERVER_NAME")
 		})
-		return &networkFilter{Named: name, entries: append(entries, handshake...), serverName: serverName}, nil
+		return &networkFilter{Named: name, entries: append(entries, handshake...), readsServerName: serverName}, nil
 	})
 }
 
 // addressKeys have a factory of their own in Envoy, which makes an address of the value; what is none is not set.
 var addressKeys = map[string]bool{
-	filter.OriginalDstLocal:                               true,
-	filter.OriginalDstRemote:                              true,
+	filter.OriginalDstLocalKey:                            true,
+	filter.OriginalDstRemoteKey:                           true,
 	"envoy.network.transport_socket.original_dst_address": true,
 }
 
@@ -89,28 +89,28 @@ var stringFactories = map[string]bool{"envoy.string": true, "envoy.hashable_stri
 const boolFactory = "envoy.bool"
 
 // entry is a compiled FilterStateValue.
-type entry struct {
+type stateValue struct {
 	key       string
-	value     *format.Format
-	address   bool // the value must be "ip:port"
-	truth     bool // the value must be "true" or "false"
-	share     filter.Share
+	format    *format.Format
+	isAddress bool // the value must be "ip:port"
+	isBool    bool // the value must be "true" or "false"
+	sharing   filter.SharingMode
 	skipEmpty bool
 }
 
 // compile compiles a list of values; where is that of [setting.Each].
-func compile(where string, list []*commonv3.FilterStateValue, o format.Options) ([]entry, error) {
-	return xdsvalue.Each(where, list, func(v *commonv3.FilterStateValue) (entry, error) { return compileOne(v, o) })
+func compileValues(errFormat string, list []*commonv3.FilterStateValue, o format.Options) ([]stateValue, error) {
+	return xdsvalue.CompileEach(errFormat, list, func(v *commonv3.FilterStateValue) (stateValue, error) { return compileValue(v, o) })
 }
 
-func compileOne(v *commonv3.FilterStateValue, o format.Options) (entry, error) {
-	e := entry{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
+func compileValue(v *commonv3.FilterStateValue, o format.Options) (stateValue, error) {
+	e := stateValue{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
 	factory := cmp.Or(v.GetFactoryKey(), e.key)
 	switch {
 	case addressKeys[factory]:
-		e.address = true
+		e.isAddress = true
 	case factory == boolFactory:
-		e.truth = true
+		e.isBool = true
 	case !stringFactories[factory]:
 		if v.GetFactoryKey() == "" {
 			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
@@ -120,63 +120,63 @@ func compileOne(v *commonv3.FilterStateValue, o format.Options) (entry, error) {
 	switch s := v.GetSharedWithUpstream(); s {
 	case commonv3.FilterStateValue_NONE:
 	case commonv3.FilterStateValue_ONCE:
-		e.share = filter.Once
+		e.sharing = filter.SharedOnce
 	case commonv3.FilterStateValue_TRANSITIVE:
-		e.share = filter.Transitive
+		e.sharing = filter.SharedTransitive
 	default:
 		return e, fmt.Errorf("shared_with_upstream: unknown value %d", s)
 	}
 	var err error
-	if e.value, err = compileFormat(v.GetFormatString(), o); err != nil {
+	if e.format, err = compileFormat(v.GetFormatString(), o); err != nil {
 		return e, fmt.Errorf("format_string: %w", err)
 	}
 	return e, nil
 }
 
 // outcome is what becomes of a key.
-type outcome uint8
+type stateAction uint8
 
 const (
-	set    outcome = iota
-	remove         // there is no value
-	leave          // what is there stays, as in Envoy: the value is to be skipped, or makes no object
+	actionSet    stateAction = iota
+	actionRemove             // there is no value
+	actionKeep               // what is there stays, as in Envoy: the value is to be skipped, or makes no object
 )
 
 // eval computes a value. Most are a text that the request or its connection has already, which known finds.
-func (e *entry) eval(r *telemetry.Record, known func([]byte) string) (text string, o outcome) {
-	buf := scratch.Get().(*[]byte)
-	defer scratch.Put(buf)
+func (e *stateValue) eval(r *telemetry.Record, intern func([]byte) string) (text string, o stateAction) {
+	buf := scratchPool.Get().(*[]byte)
+	defer scratchPool.Put(buf)
 	var ok bool
-	*buf, ok = e.value.AppendValue((*buf)[:0], r)
+	*buf, ok = e.format.AppendValue((*buf)[:0], r)
 	switch {
 	case e.skipEmpty && len(*buf) == 0:
-		return "", leave
+		return "", actionKeep
 	case !ok:
-		return "", remove
+		return "", actionRemove
 	}
-	text = known(*buf)
-	if e.truth && text != "true" && text != "false" {
-		return "", leave
+	text = intern(*buf)
+	if e.isBool && text != "true" && text != "false" {
+		return "", actionKeep
 	}
-	if !e.address {
-		return text, set
+	if !e.isAddress {
+		return text, actionSet
 	}
 	a, err := netip.ParseAddrPort(text)
-	if err != nil || a.Addr().Zone() != "" || !plainPort(text) {
-		return "", leave // a host name, as the authority of a CONNECT may be
+	if err != nil || a.Addr().Zone() != "" || !hasCanonicalPort(text) {
+		return "", actionKeep // a host name, as the authority of a CONNECT may be
 	}
 	if *buf = a.AppendTo((*buf)[:0]); string(*buf) == text {
-		return text, set
+		return text, actionSet
 	}
-	return string(*buf), set
+	return string(*buf), actionSet
 }
 
 // scratch is where values are put together.
-var scratch = sync.Pool{New: func() any { return new([]byte) }}
+var scratchPool = sync.Pool{New: func() any { return new([]byte) }}
 
 // known returns b as a text, one of these if it is equal.
-func known(b []byte, texts ...string) string {
-	for _, t := range texts {
+func internString(b []byte, candidates ...string) string {
+	for _, t := range candidates {
 		if string(b) == t {
 			return t
 		}
@@ -185,14 +185,14 @@ func known(b []byte, texts ...string) string {
 }
 
 // plainPort refuses a port that is read here, but that another parser may read otherwise, as "080".
-func plainPort(text string) bool {
+func hasCanonicalPort(text string) bool {
 	port := text[strings.LastIndexByte(text, ':')+1:]
 	return port == "0" || port[0] != '0'
 }
 
 type httpFilter struct {
 	filter.Named
-	entries    []entry
+	entries    []stateValue
 	clearRoute bool
 }
 
@@ -201,20 +201,20 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if x.Conn.TLS { // the principals are those of this very connection; nothing has put them into the record yet
 		x.Record.PeerPrincipal, x.Record.LocalPrincipal = x.Conn.PeerURISAN, x.Conn.LocalURISAN
 	}
-	there := func(b []byte) string {
-		return known(b, x.Request.Authority, x.Conn.RemoteText, x.Conn.PeerURISAN, x.Conn.LocalURISAN)
+	existing := func(b []byte) string {
+		return internString(b, x.Request.Authority, x.Conn.RemoteString, x.Conn.PeerURISAN, x.Conn.LocalURISAN)
 	}
 	for i := range f.entries {
 		e := &f.entries[i]
-		text, o := e.eval(x.Record, there)
+		text, o := e.eval(x.Record, existing)
 		switch o {
-		case leave:
+		case actionKeep:
 			continue
-		case set:
-			x.State.Set(e.key, text, e.share)
-		case remove:
+		case actionSet:
+			x.State.Set(e.key, text, e.sharing)
+		case actionRemove:
 			x.State.Delete(e.key)
-			if _, there := x.Conn.State.Get(e.key); there {
+			if _, existing := x.Conn.State.Get(e.key); existing {
 				x.State.Set(e.key, "", filter.NotShared) // hides the connection's
 			}
 		}
@@ -233,25 +233,25 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 type networkFilter struct {
 	filter.Named
-	entries    []entry
-	serverName bool
+	entries         []stateValue
+	readsServerName bool
 }
 
 // ReadsServerName implements [filter.ServerNameReader].
-func (f *networkFilter) ReadsServerName() bool { return f.serverName }
+func (f *networkFilter) ReadsServerName() bool { return f.readsServerName }
 
 // Connect computes the values of one connection. It denies none.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	r := telemetry.Record{}
 	for i := range f.entries {
-		c.Describe(&r) // an entry may change what the next one reads
+		c.FillRecord(&r) // an entry may change what the next one reads
 		e := &f.entries[i]
-		switch text, o := e.eval(&r, func(b []byte) string { return known(b, r.PeerPrincipal, r.LocalPrincipal) }); o {
-		case set:
-			c.State.Set(e.key, text, e.share)
-		case remove:
+		switch text, o := e.eval(&r, func(b []byte) string { return internString(b, r.PeerPrincipal, r.LocalPrincipal) }); o {
+		case actionSet:
+			c.State.Set(e.key, text, e.sharing)
+		case actionRemove:
 			c.State.Delete(e.key)
-		case leave:
+		case actionKeep:
 		}
 	}
 	return nil

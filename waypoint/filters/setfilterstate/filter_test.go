@@ -31,10 +31,10 @@ func hboneConn() *filter.Conn {
 
 func compileHTTP(t *testing.T, config string) filter.HTTP {
 	t.Helper()
-	return Build(t, setfilterstate.HTTP(format.Options{}), "connect_authority", Parse(t, &httpv3.Config{}, config))
+	return MustCompile(t, setfilterstate.HTTP(format.Options{}), "connect_authority", ParseJSON(t, &httpv3.Config{}, config))
 }
 
-func expect(t *testing.T, s interface{ Get(string) (string, bool) }, want map[string]string) {
+func expectState(t *testing.T, s interface{ Get(string) (string, bool) }, want map[string]string) {
 	t.Helper()
 	for key, w := range want {
 		got, ok := s.Get(key)
@@ -50,15 +50,15 @@ func expect(t *testing.T, s interface{ Get(string) (string, bool) }, want map[st
 
 func TestConnectAuthority(t *testing.T) {
 	f := compileHTTP(t, connectAuthority)
-	x := On(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
+	x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: 10.96.0.10:80")
 	if f.Request(x) != filter.Continue {
 		t.Fatal("not continued")
 	}
 	want := map[string]string{
-		filter.OriginalDstLocal: "10.96.0.10:80", filter.AuthorityKey: "10.96.0.10:80", filter.OriginalDstRemote: "10.0.0.1:4321",
+		filter.OriginalDstLocalKey: "10.96.0.10:80", filter.AuthorityKey: "10.96.0.10:80", filter.OriginalDstRemoteKey: "10.0.0.1:4321",
 		filter.PeerPrincipalKey: Principal, filter.LocalPrincipalKey: "spiffe://cluster.local/ns/shop/sa/waypoint",
 	}
-	expect(t, &x.State, want)
+	expectState(t, &x.State, want)
 	if x.Record.PeerPrincipal != Principal {
 		t.Errorf("the record's principal is %q", x.Record.PeerPrincipal)
 	}
@@ -66,22 +66,22 @@ func TestConnectAuthority(t *testing.T) {
 		t.Error("the authority of one stream was written to the connection of all")
 	}
 	// ONCE: the tunnel has them, the connection behind it does not.
-	var inside, behind filter.State
-	x.State.Upstream(nil, &inside)
-	expect(t, &inside, want)
-	inside.Upstream(nil, &behind)
-	expect(t, &behind, map[string]string{filter.OriginalDstLocal: "absent", filter.PeerPrincipalKey: "absent"})
+	var tunnelState, nextState filter.State
+	x.State.CopyShared(nil, &tunnelState)
+	expectState(t, &tunnelState, want)
+	tunnelState.CopyShared(nil, &nextState)
+	expectState(t, &nextState, map[string]string{filter.OriginalDstLocalKey: "absent", filter.PeerPrincipalKey: "absent"})
 }
 
-func TestAuthorities(t *testing.T) {
+func TestAuthorityIsParsedAsAddress(t *testing.T) {
 	f := compileHTTP(t, connectAuthority)
 	for authority, address := range map[string]string{
 		"shop.example:80": "absent", "10.0.0.1": "absent", "10.0.0.1:": "absent", "10.0.0.1:99999": "absent", "[fe80::1%eth0]:80": "absent",
 		"10.0.0.1:080": "absent", "10.0.0.1:0": "10.0.0.1:0", "[FD00:0::1]:80": "[fd00::1]:80", "[::ffff:10.0.0.1]:80": "[::ffff:10.0.0.1]:80",
 	} {
-		x := On(hboneConn(), "CONNECT", "", ":authority: "+authority)
+		x := NewOnConn(hboneConn(), "CONNECT", "", ":authority: "+authority)
 		f.Request(x)
-		expect(t, &x.State, map[string]string{filter.OriginalDstLocal: address, filter.AuthorityKey: authority})
+		expectState(t, &x.State, map[string]string{filter.OriginalDstLocalKey: address, filter.AuthorityKey: authority})
 	}
 }
 
@@ -90,13 +90,13 @@ func TestAbsentPrincipalIsNotSet(t *testing.T) {
 	f := compileHTTP(t, connectAuthority)
 	c := hboneConn()
 	c.PeerURISAN = ""
-	x := On(c, "CONNECT", "", ":authority: 10.96.0.10:80")
-	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.Once)
+	x := NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
+	x.State.Set(filter.PeerPrincipalKey, "left by an earlier filter", filter.SharedOnce)
 	f.Request(x)
-	expect(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
+	expectState(t, &x.State, map[string]string{filter.PeerPrincipalKey: "absent"})
 
 	c.State.Set(filter.PeerPrincipalKey, "left by the outside", filter.NotShared)
-	x = On(c, "CONNECT", "", ":authority: 10.96.0.10:80")
+	x = NewOnConn(c, "CONNECT", "", ":authority: 10.96.0.10:80")
 	f.Request(x)
 	if v, _ := x.FilterState(filter.PeerPrincipalKey); v != "" || x.Record.PeerPrincipal != "" {
 		t.Errorf("the principal is %q, the record's %q", v, x.Record.PeerPrincipal)
@@ -110,56 +110,56 @@ func TestSkipIfEmptyAndClearRoute(t *testing.T) {
 		{"object_key":"both","factory_key":"envoy.hashable_string","format_string":{"text_format":"%REQ(a)%/%REQ(b)%"}}]}`)
 	x := New("GET", "/", "a: 1")
 	f.Request(x)
-	expect(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
-	if LifeOf(x).Cleared == 0 {
+	expectState(t, &x.State, map[string]string{"k": "1", "both": "1/-"})
+	if CallbacksOf(x).ClearRouteCalls == 0 {
 		t.Error("clear_route_cache had no effect")
 	}
 	x = New("GET", "/", "a: 1", "b: 2")
 	f.Request(x)
-	expect(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
+	expectState(t, &x.State, map[string]string{"k": "2", "both": "1/2"})
 }
 
 // What istiod sends with AMBIENT_ENABLE_TLS_PROXY_HTTP_METRICS, and a value that is no boolean, which leaves what is there.
-func TestBool(t *testing.T) {
+func TestBoolFactory(t *testing.T) {
 	f := compileHTTP(t, `{"on_request_headers":[
 		{"object_key":"istio.peer_metadata.enable_tls_filter_exchange","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"true"}},"shared_with_upstream":"ONCE"},
 		{"object_key":"asked","factory_key":"envoy.bool","format_string":{"text_format_source":{"inline_string":"%REQ(a)%"}}}]}`)
 	for value, want := range map[string]string{"true": "true", "false": "false", "perhaps": "absent"} {
 		x := New("GET", "/", "a: "+value)
 		f.Request(x)
-		expect(t, &x.State, map[string]string{"istio.peer_metadata.enable_tls_filter_exchange": "true", "asked": want})
+		expectState(t, &x.State, map[string]string{"istio.peer_metadata.enable_tls_filter_exchange": "true", "asked": want})
 	}
 }
 
-func TestNetwork(t *testing.T) {
+func TestNetworkFilter(t *testing.T) {
 	build := func(config string) filter.Network {
-		return Build(t, setfilterstate.Network(format.Options{}), "connect_authority", Parse(t, &networkv3.Config{}, config))
+		return MustCompile(t, setfilterstate.Network(format.Options{}), "connect_authority", ParseJSON(t, &networkv3.Config{}, config))
 	}
 	// direct-tcp shares the original destination anew.
 	f := build(`{"on_new_connection":[{"object_key":"envoy.filters.listener.original_dst.local_ip","shared_with_upstream":"ONCE",
 		"format_string":{"text_format_source":{"inline_string":"%FILTER_STATE(envoy.filters.listener.original_dst.local_ip:PLAIN)%"}}}]}`)
 	c := &filter.Conn{}
-	c.State.Set(filter.OriginalDstLocal, "10.0.0.5:9000", filter.NotShared)
+	c.State.Set(filter.OriginalDstLocalKey, "10.0.0.5:9000", filter.NotShared)
 	for range 2 {
 		if f.Connect(c) != nil {
 			t.Fatal("denied")
 		}
 	}
 	var up filter.State
-	c.State.Upstream(nil, &up)
-	expect(t, &up, map[string]string{filter.OriginalDstLocal: "10.0.0.5:9000"})
+	c.State.CopyShared(nil, &up)
+	expectState(t, &up, map[string]string{filter.OriginalDstLocalKey: "10.0.0.5:9000"})
 
 	// Multi-network: the address, unless the authority was a host name.
 	f = build(`{"on_new_connection":[{"object_key":"envoy.network.transport_socket.original_dst_address","shared_with_upstream":"ONCE","format_string":{
 		"text_format_source":{"inline_string":"%CEL('envoy.filters.listener.original_dst.local_ip' in filter_state ? filter_state['envoy.filters.listener.original_dst.local_ip']: r'240.240.0.1:80')%"}}}]}`)
 	f.Connect(c)
-	expect(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "10.0.0.5:9000"})
+	expectState(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "10.0.0.5:9000"})
 	c = &filter.Conn{}
 	f.Connect(c)
-	expect(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "240.240.0.1:80"})
+	expectState(t, &c.State, map[string]string{"envoy.network.transport_socket.original_dst_address": "240.240.0.1:80"})
 }
 
-func TestRefused(t *testing.T) {
+func TestUnsupportedConfigIsRejected(t *testing.T) {
 	for config, want := range map[string]string{
 		`{"on_request_headers":[{"object_key":"my.key","format_string":{"text_format":"x"}}]}`:                                                  "on_request_headers[0].object_key",
 		`{"on_request_headers":[{"object_key":"my.key","factory_key":"envoy.tcp_proxy.cluster","format_string":{"text_format":"x"}}]}`:          "on_request_headers[0].factory_key",
@@ -171,12 +171,12 @@ func TestRefused(t *testing.T) {
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string"}]}`:                                                              "Value: value is required",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format_source":{"filename":"/etc/x"}}}]}`: "inline_string",
 	} {
-		_, err := setfilterstate.HTTP(format.Options{Report: func(string) {}}).New("n", Parse(t, &httpv3.Config{}, config))
+		_, err := setfilterstate.HTTP(format.Options{Report: func(string) {}}).New("n", ParseJSON(t, &httpv3.Config{}, config))
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s\ngives error %v, want %q in it", config, err, want)
 		}
 	}
-	if _, err := setfilterstate.Network(format.Options{}).New("n", Parse(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
+	if _, err := setfilterstate.Network(format.Options{}).New("n", ParseJSON(t, &networkv3.Config{}, `{"on_downstream_data":[{"object_key":"k"}]}`)); err == nil {
 		t.Error("on_downstream_data compiled")
 	}
 }

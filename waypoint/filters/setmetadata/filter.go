@@ -22,14 +22,14 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
-		f := &httpFilter{Named: name, denied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
+	return filter.NewStatsCompiler(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
+		f := &httpFilter{Named: name, overwriteDenied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
 		if c.GetValue() != nil { //nolint:staticcheck // deprecated, and in use
 			f.entries = append(f.entries, &setv3.Metadata{MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true}) //nolint:staticcheck // likewise
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
-				f.Noted = append(f.Noted, fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
+				f.NoteList = append(f.NoteList, fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
 				continue
 			}
 			f.entries = append(f.entries, m)
@@ -40,33 +40,33 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
-	entries []*setv3.Metadata
-	denied  *metrics.Counter
+	filter.NoteList
+	entries         []*setv3.Metadata
+	overwriteDenied *metrics.Counter
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	for _, e := range f.entries {
-		switch before := x.Metadata.Struct(e.GetMetadataNamespace()); {
-		case before == nil:
+		switch existing := x.Metadata.Struct(e.GetMetadataNamespace()); {
+		case existing == nil:
 			x.Metadata.Merge(e.GetMetadataNamespace(), e.GetValue())
 		case e.GetAllowOverwrite():
-			x.Metadata.Merge(e.GetMetadataNamespace(), merged(before, e.GetValue()))
+			x.Metadata.Merge(e.GetMetadataNamespace(), mergeStructs(existing, e.GetValue()))
 		default:
-			f.denied.Inc()
+			f.overwriteDenied.Inc()
 		}
 	}
 	return filter.Continue
 }
 
 // merged has what both have: lists grow, and of all else the newer counts.
-func merged(before, more *structpb.Struct) *structpb.Struct {
-	out := &structpb.Struct{Fields: maps.Clone(before.GetFields())}
-	for name, v := range more.GetFields() {
+func mergeStructs(existing, update *structpb.Struct) *structpb.Struct {
+	out := &structpb.Struct{Fields: maps.Clone(existing.GetFields())}
+	for name, v := range update.GetFields() {
 		old := out.Fields[name]
 		switch {
 		case old.GetStructValue() != nil && v.GetStructValue() != nil:
-			v = structpb.NewStructValue(merged(old.GetStructValue(), v.GetStructValue()))
+			v = structpb.NewStructValue(mergeStructs(old.GetStructValue(), v.GetStructValue()))
 		case old.GetListValue() != nil && v.GetListValue() != nil:
 			v = structpb.NewListValue(&structpb.ListValue{Values: slices.Concat(old.GetListValue().GetValues(), v.GetListValue().GetValues())})
 		}

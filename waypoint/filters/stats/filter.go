@@ -24,33 +24,33 @@ import (
 
 // HTTP returns the compiler of the HTTP filter, which reports to mesh.
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
+	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
-		return &httpFilter{Named: name, chain: chain, Noted: notes, streams: streams{chain: chain}}, nil
+		return &httpFilter{Named: name, chain: chain, NoteList: notes, streams: streamTracker{chain: chain}}, nil
 	})
 }
 
 // Network returns the compiler of the network filter, which reports to mesh.
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
-	return filter.Of(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
+	return filter.NewCompiler(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
 		chain, notes := mesh.Chain(c)
-		return &networkFilter{Named: name, chain: chain, Noted: notes, sessions: map[sessionKey]*session{}}, nil
+		return &networkFilter{Named: name, chain: chain, NoteList: notes, sessions: map[sessionKey]*session{}}, nil
 	})
 }
 
 type httpFilter struct {
 	filter.Named
-	filter.Noted
+	filter.NoteList
 	chain   *metrics.Chain
-	streams streams
+	streams streamTracker
 }
 
 // Request begins to watch a gRPC request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if x.Record.GRPC && x.Messages != nil {
-		s := f.streams.begin(x)
+	if x.Record.GRPC && x.GRPCMessages != nil {
+		s := f.streams.track(x)
 		x.SetLocal(f, s)
-		x.PassBody((*request)(s))
+		x.AddBodyFilter((*requestObserver)(s))
 	}
 	return filter.Continue
 }
@@ -58,7 +58,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // Response goes on watching.
 func (f *httpFilter) Response(x *filter.Exchange) {
 	if s, ok := x.Local(f).(*stream); ok && !s.evaluated {
-		x.PassBody((*response)(s))
+		x.AddBodyFilter((*responseObserver)(s))
 	}
 }
 
@@ -70,16 +70,16 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 		return
 	}
 	requests, responses := x.Record.RequestMessages, x.Record.ResponseMessages
-	if x.Messages != nil { // the filter that counts comes later in the chain
-		requests, responses = x.Messages.Requests.Load(), x.Messages.Responses.Load()
+	if x.GRPCMessages != nil { // the filter that counts comes later in the chain
+		requests, responses = x.GRPCMessages.Requests.Load(), x.GRPCMessages.Responses.Load()
 	}
-	f.streams.end(s, x.Record, requests, responses)
+	f.streams.untrack(s, x.Record, requests, responses)
 	x.SetLocal(f, nil)
 }
 
 type networkFilter struct {
 	filter.Named
-	filter.Noted
+	filter.NoteList
 	chain *metrics.Chain
 
 	mu       sync.Mutex
@@ -95,7 +95,7 @@ type sessionKey struct {
 // session is an open session. Reports about one come one after the other.
 type session struct {
 	metrics.Connection
-	last time.Duration // of the last report, since the session began
+	lastReport time.Duration // of the last report, since the session began
 }
 
 // Connect lets everybody pass.
@@ -105,28 +105,28 @@ func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }
 func (f *networkFilter) Interval() time.Duration { return f.chain.ReportingInterval() }
 
 // Report counts a session. One that is first heard of when it goes on, or at its end, is counted as opened then.
-func (f *networkFilter) Report(r *telemetry.Record, phase filter.Phase) {
+func (f *networkFilter) Report(r *telemetry.Record, phase filter.SessionPhase) {
 	k := sessionKey{r.ConnectionID, r.Start}
 	f.mu.Lock()
 	s := f.sessions[k]
 	f.mu.Unlock()
 	if s == nil {
 		s = &session{Connection: f.chain.OpenTCP(r)}
-		if phase != filter.Closed {
+		if phase != filter.SessionClosed {
 			f.mu.Lock()
 			f.sessions[k] = s
 			f.mu.Unlock()
 		}
 	}
 	switch phase {
-	case filter.Ongoing:
+	case filter.SessionOngoing:
 		// The caller's clock ticks unevenly: a tick that is a little early is not left out.
 		interval := f.chain.ReportingInterval()
-		if d, _ := r.Duration.Get(); interval > 0 && d-s.last >= interval-interval/10 {
-			s.last = d
+		if d, _ := r.Duration.Get(); interval > 0 && d-s.lastReport >= interval-interval/10 {
+			s.lastReport = d
 			s.Connection.Report(r)
 		}
-	case filter.Closed:
+	case filter.SessionClosed:
 		s.Connection.Close(r)
 		f.mu.Lock()
 		delete(f.sessions, k)

@@ -15,13 +15,13 @@ import (
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 )
 
-func config() *statsv1.PluginConfig {
+func pluginConfig() *statsv1.PluginConfig {
 	return &statsv1.PluginConfig{DisableHostHeaderFallback: true, Reporter: statsv1.Reporter_SERVER_GATEWAY,
 		TcpReportingDuration: durationpb.New(10 * time.Second)}
 }
 
 // expect looks for series by name and value, whatever their labels.
-func expect(t *testing.T, m *metrics.Mesh, want ...string) {
+func expectSeries(t *testing.T, m *metrics.Mesh, want ...string) {
 	t.Helper()
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil {
@@ -41,15 +41,15 @@ func expect(t *testing.T, m *metrics.Mesh, want ...string) {
 	}
 }
 
-func TestRequest(t *testing.T) {
+func TestRequestMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := Build(t, HTTP(m), "istio.stats", config())
+	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig())
 	x := New("GET", "/")
 	f.Request(x)
 	x.Record.ResponseCode = 200
 	x.Record.Duration = telemetry.Took(time.Millisecond)
 	f.(filter.Finisher).Finish(x)
-	expect(t, m, "istio_requests_total 1", "istio_request_duration_milliseconds_count 1")
+	expectSeries(t, m, "istio_requests_total 1", "istio_request_duration_milliseconds_count 1")
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil || !strings.Contains(b.String(), `source_principal="`+Principal+`"`) {
 		t.Errorf("the client's principal is missing in (%v)\n%s", err, b.String())
@@ -59,29 +59,29 @@ func TestRequest(t *testing.T) {
 	}
 }
 
-func TestSession(t *testing.T) {
+func TestTCPSessionMetrics(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := Build(t, Network(m), "istio.stats", config()).(*networkFilter)
+	f := MustCompile(t, Network(m), "istio.stats", pluginConfig()).(*networkFilter)
 	start := time.Now()
 	at := func(id uint64, d time.Duration, received, sent uint64) *telemetry.Record { // a new Record each time
 		return &telemetry.Record{Start: start, ConnectionID: id, Duration: telemetry.Took(d), WireBytesReceived: received, WireBytesSent: sent}
 	}
-	f.Report(at(1, 0, 0, 0), filter.Opened)
-	f.Report(at(2, 0, 0, 0), filter.Opened)
-	expect(t, m, "istio_tcp_connections_opened_total 2")
-	f.Report(at(1, 5*time.Second, 5, 7), filter.Ongoing) // the interval is 10 s
-	expect(t, m, "istio_tcp_received_bytes_total 0")
-	f.Report(at(1, 9990*time.Millisecond, 10, 20), filter.Ongoing)
-	f.Report(at(2, 10*time.Second, 100, 200), filter.Ongoing)
-	expect(t, m, "istio_tcp_received_bytes_total 110", "istio_tcp_sent_bytes_total 220", "istio_tcp_connections_closed_total 0")
-	f.Report(at(1, 11*time.Second, 11, 21), filter.Closed)
-	f.Report(at(2, 11*time.Second, 100, 200), filter.Closed)
-	expect(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221", "istio_tcp_connections_closed_total 2")
+	f.Report(at(1, 0, 0, 0), filter.SessionOpened)
+	f.Report(at(2, 0, 0, 0), filter.SessionOpened)
+	expectSeries(t, m, "istio_tcp_connections_opened_total 2")
+	f.Report(at(1, 5*time.Second, 5, 7), filter.SessionOngoing) // the interval is 10 s
+	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
+	f.Report(at(1, 9990*time.Millisecond, 10, 20), filter.SessionOngoing)
+	f.Report(at(2, 10*time.Second, 100, 200), filter.SessionOngoing)
+	expectSeries(t, m, "istio_tcp_received_bytes_total 110", "istio_tcp_sent_bytes_total 220", "istio_tcp_connections_closed_total 0")
+	f.Report(at(1, 11*time.Second, 11, 21), filter.SessionClosed)
+	f.Report(at(2, 11*time.Second, 100, 200), filter.SessionClosed)
+	expectSeries(t, m, "istio_tcp_received_bytes_total 111", "istio_tcp_sent_bytes_total 221", "istio_tcp_connections_closed_total 2")
 	if len(f.sessions) != 0 {
 		t.Errorf("%d sessions are left", len(f.sessions))
 	}
-	f.Report(at(3, time.Second, 1, 1), filter.Closed) // never heard of before
-	expect(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3", "istio_tcp_received_bytes_total 112")
+	f.Report(at(3, time.Second, 1, 1), filter.SessionClosed) // never heard of before
+	expectSeries(t, m, "istio_tcp_connections_opened_total 3", "istio_tcp_connections_closed_total 3", "istio_tcp_received_bytes_total 112")
 	if f.Connect(&filter.Conn{}) != nil || len(f.sessions) != 0 {
 		t.Error("denied, or remembered")
 	}
@@ -90,22 +90,22 @@ func TestSession(t *testing.T) {
 // An interval of zero means at the end only.
 func TestSessionWithoutInterval(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	c := config()
+	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(0)
-	f := Build(t, Network(m), "istio.stats", c).(*networkFilter)
+	f := MustCompile(t, Network(m), "istio.stats", c).(*networkFilter)
 	r := telemetry.Record{Start: time.Now(), ConnectionID: 1, Duration: telemetry.Took(time.Hour), WireBytesReceived: 5}
-	f.Report(&r, filter.Opened)
-	f.Report(&r, filter.Ongoing)
-	expect(t, m, "istio_tcp_received_bytes_total 0")
-	f.Report(&r, filter.Closed)
-	expect(t, m, "istio_tcp_received_bytes_total 5")
+	f.Report(&r, filter.SessionOpened)
+	f.Report(&r, filter.SessionOngoing)
+	expectSeries(t, m, "istio_tcp_received_bytes_total 0")
+	f.Report(&r, filter.SessionClosed)
+	expectSeries(t, m, "istio_tcp_received_bytes_total 5")
 	if f.Interval() != 0 {
 		t.Error(f.Interval())
 	}
 }
 
-func TestNotes(t *testing.T) {
-	f := Build(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
+func TestUnsupportedFieldsAreReported(t *testing.T) {
+	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", &statsv1.PluginConfig{})
 	if n := Notes(f); len(n) != 1 || !strings.HasPrefix(n[0], "reporter") {
 		t.Errorf("notes %q", n)
 	}

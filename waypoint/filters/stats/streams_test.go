@@ -18,93 +18,93 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func call(f *httpFilter, messages *filter.Messages) *filter.Exchange {
+func startCall(f *httpFilter, messages *filter.MessageCounts) *filter.Exchange {
 	x := New("POST", "/s/m", "content-type: application/grpc")
-	x.Messages = messages
+	x.GRPCMessages = messages
 	f.Request(x)
 	x.Record.Destination = &telemetry.Peer{Workload: "backend"} // chosen after the filters have run
 	return x
 }
 
 // pass sends a piece through the bodies that the filter has named.
-func pass(t *testing.T, x *filter.Exchange) {
-	if _, err := Pass(x, nil, "piece"); err != nil {
+func sendChunk(t *testing.T, x *filter.Exchange) {
+	if _, err := RunBodyFilters(x, nil, "piece"); err != nil {
 		t.Error(err)
 	}
 }
 
 // Messages of a stream that lasts are counted while it lasts, and none is counted twice.
-func TestMessagesOfALongStream(t *testing.T) {
+func TestLongStreamIsReportedInFlight(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	f := Build(t, HTTP(m), "istio.stats", config()).(*httpFilter)
-	x := call(f, &filter.Messages{})
-	x.Messages.Requests.Add(1)
-	x.Messages.Responses.Add(3)
-	none := func(why string) {
+	f := MustCompile(t, HTTP(m), "istio.stats", pluginConfig()).(*httpFilter)
+	x := startCall(f, &filter.MessageCounts{})
+	x.GRPCMessages.Requests.Add(1)
+	x.GRPCMessages.Responses.Add(3)
+	expectNoMessages := func(when string) {
 		t.Helper()
 		var b strings.Builder
 		if err := m.WritePrometheus(&b); err != nil || strings.Contains(b.String(), "messages_total{") {
-			t.Errorf("counted %s (%v)\n%s", why, err, b.String())
+			t.Errorf("counted %s (%v)\n%s", when, err, b.String())
 		}
 	}
-	f.streams.count(time.Now())
-	none("before the endpoint is known")
-	pass(t, x)
-	none("before the interval is over")
-	f.streams.count(time.Now())
-	f.streams.count(time.Now())
-	expect(t, m, "istio_request_messages_total 1", "istio_response_messages_total 3")
+	f.streams.reportAll(time.Now())
+	expectNoMessages("before the endpoint is known")
+	sendChunk(t, x)
+	expectNoMessages("before the interval is over")
+	f.streams.reportAll(time.Now())
+	f.streams.reportAll(time.Now())
+	expectSeries(t, m, "istio_request_messages_total 1", "istio_response_messages_total 3")
 
 	// At the end the counting filter, which comes first in the chain, has written the totals and gone on to another request.
-	x.Messages.Use.Add(1)
-	x.Messages.Requests.Store(100)
-	f.streams.count(time.Now())
-	x.Messages = nil
+	x.GRPCMessages.Generation.Add(1)
+	x.GRPCMessages.Requests.Store(100)
+	f.streams.reportAll(time.Now())
+	x.GRPCMessages = nil
 	x.Record.RequestMessages, x.Record.ResponseMessages = 2, 4
 	f.Finish(x)
-	expect(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
-	if x.Local(f) != nil || f.streams.count(time.Now()) {
+	expectSeries(t, m, "istio_request_messages_total 2", "istio_response_messages_total 4", "istio_requests_total 1")
+	if x.Local(f) != nil || f.streams.reportAll(time.Now()) {
 		t.Error("Finish leaves something behind")
 	}
 }
 
 // What is kept of one stream is not the next one's.
-func TestStreamIsClean(t *testing.T) {
-	c := config()
+func TestPooledStreamIsReset(t *testing.T) {
+	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := Build(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
-	x, other := call(f, &filter.Messages{}), call(f, &filter.Messages{})
+	f := MustCompile(t, HTTP(metrics.NewMesh(metrics.MeshOptions{})), "istio.stats", c).(*httpFilter)
+	x, other := startCall(f, &filter.MessageCounts{}), startCall(f, &filter.MessageCounts{})
 	s := x.Local(f).(*stream)
-	pass(t, x)
+	sendChunk(t, x)
 	x.Response = &message.Head{}
 	f.Response(x)
-	pass(t, x)
-	x.Messages.Requests.Add(2)
-	x.Messages.Responses.Add(3)
-	f.streams.count(time.Now())
+	sendChunk(t, x)
+	x.GRPCMessages.Requests.Add(2)
+	x.GRPCMessages.Responses.Add(3)
+	f.streams.reportAll(time.Now())
 	f.Finish(other)
 	f.Finish(x)
-	if left := Left(s, "shard", "use"); len(left) > 0 {
-		t.Errorf("the next request finds %v", left)
+	if dirty := DirtyFields(s, "shard", "use"); len(dirty) > 0 {
+		t.Errorf("the next request finds %v", dirty)
 	}
 }
 
 // With labels by expression they are known when the answer begins, and stay.
-func TestExpressionsOfALongStream(t *testing.T) {
+func TestLongStreamKeepsExpressionLabels(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	c := config()
+	c := pluginConfig()
 	c.Metrics = []*statsv1.MetricConfig{{Dimensions: map[string]string{"path": "request.path"}}}
-	f := Build(t, HTTP(m), "istio.stats", c).(*httpFilter)
-	x := call(f, &filter.Messages{})
+	f := MustCompile(t, HTTP(m), "istio.stats", c).(*httpFilter)
+	x := startCall(f, &filter.MessageCounts{})
 	x.Record.Path = "/s/m"
-	x.Messages.Requests.Add(1)
-	pass(t, x)
+	x.GRPCMessages.Requests.Add(1)
+	sendChunk(t, x)
 	x.Response = &message.Head{}
 	f.Response(x)
-	pass(t, x)
+	sendChunk(t, x)
 	x.Record.Path = "/other"
-	f.streams.count(time.Now())
-	x.Messages.Requests.Add(1)
+	f.streams.reportAll(time.Now())
+	x.GRPCMessages.Requests.Add(1)
 	f.Finish(x)
 	var b strings.Builder
 	if err := m.WritePrometheus(&b); err != nil || !strings.Contains(b.String(), `path="/s/m"} 2`) {
@@ -113,24 +113,24 @@ func TestExpressionsOfALongStream(t *testing.T) {
 }
 
 // The clock ticks by itself while there are streams, and only then. Every message of many short and long streams is counted once.
-func TestStreamsAtOnce(t *testing.T) {
+func TestConcurrentStreamsAreCountedOnce(t *testing.T) {
 	m := metrics.NewMesh(metrics.MeshOptions{})
-	c := config()
+	c := pluginConfig()
 	c.TcpReportingDuration = durationpb.New(time.Millisecond)
-	f := Build(t, HTTP(m), "istio.stats", c).(*httpFilter)
+	f := MustCompile(t, HTTP(m), "istio.stats", c).(*httpFilter)
 	const workers, calls, each = 8, 100, 20
 	var wg sync.WaitGroup
 	for range workers {
 		wg.Go(func() {
-			messages := &filter.Messages{} // used again for each call, as the filter that counts does
+			messages := &filter.MessageCounts{} // used again for each call, as the filter that counts does
 			for range calls {
-				x := call(f, messages)
+				x := startCall(f, messages)
 				for range each {
-					pass(t, x)
+					sendChunk(t, x)
 					messages.Requests.Add(1)
 				}
-				x.Record.RequestMessages, x.Messages = messages.Requests.Load(), nil
-				messages.Use.Add(1)
+				x.Record.RequestMessages, x.GRPCMessages = messages.Requests.Load(), nil
+				messages.Generation.Add(1)
 				messages.Requests.Store(0)
 				f.Finish(x)
 			}
@@ -154,12 +154,12 @@ func TestStreamsAtOnce(t *testing.T) {
 	if sum != workers*calls*each {
 		t.Errorf("counted %d messages of %d", sum, workers*calls*each)
 	}
-	for f.streams.ticking.Load() { // ends by itself
+	for f.streams.timerRunning.Load() { // ends by itself
 		time.Sleep(time.Millisecond)
 	}
-	long := call(f, &filter.Messages{})
-	pass(t, long)
-	long.Messages.Requests.Add(1000)
+	long := startCall(f, &filter.MessageCounts{})
+	sendChunk(t, long)
+	long.GRPCMessages.Requests.Add(1000)
 	want := fmt.Sprintf("} %d\n", sum+1000)
 	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) { // nothing but the clock counts them
 		b.Reset()
@@ -177,26 +177,26 @@ func TestStreamsAtOnce(t *testing.T) {
 }
 
 func BenchmarkCall(b *testing.B) {
-	f, err := HTTP(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", config())
+	f, err := HTTP(metrics.NewMesh(metrics.MeshOptions{})).New("istio.stats", pluginConfig())
 	if err != nil {
 		b.Fatal(err)
 	}
 	s := f.(*httpFilter)
 	x := New("POST", "/s/m", "content-type: application/grpc")
-	messages := &filter.Messages{}
+	messages := &filter.MessageCounts{}
 	b.ReportAllocs()
 	for b.Loop() {
-		x.Messages = messages
+		x.GRPCMessages = messages
 		s.Request(x)
 		s.Response(x)
-		for _, body := range LifeOf(x).Bodies {
+		for _, body := range CallbacksOf(x).BodyFilters {
 			if _, err := body.Data(nil, nil); err != nil {
 				b.Fatal(err)
 			}
 		}
-		LifeOf(x).Bodies = LifeOf(x).Bodies[:0]
+		CallbacksOf(x).BodyFilters = CallbacksOf(x).BodyFilters[:0]
 		x.Record.RequestMessages, x.Record.ResponseMessages = 1, 1
-		x.Messages = nil
+		x.GRPCMessages = nil
 		s.Finish(x)
 	}
 }

@@ -12,29 +12,29 @@ const (
 )
 
 // bufferOf finds a buffer, which only a body's may be changed; nil: it is not there now.
-func bufferOf(in *instance, which uint64) (b *[]byte, body bool) {
-	switch which {
+func findBuffer(in *instance, bufferType uint64) (b *[]byte, body bool) {
+	switch bufferType {
 	case bufferRequestBody, bufferResponseBody:
-		if s := in.current; s != nil {
-			return s.sides[which].body, true
+		if s := in.currentStream; s != nil {
+			return s.messages[bufferType].body, true
 		}
 	case bufferCallBody, bufferGRPCReceive:
-		if in.answer != nil {
-			return &in.answer.body, false
+		if in.callResult != nil {
+			return &in.callResult.body, false
 		}
 	case bufferVMConfig, bufferPluginConfig:
-		if in.configOf == which {
+		if in.configBuffer == bufferType {
 			return &in.config, false
 		}
 	}
 	return nil, false
 }
 
-func getBuffer(in *instance, a []uint64) result {
+func getBufferBytes(in *instance, a []uint64) abiStatus {
 	if a[0] > bufferCallData {
 		return statusBadArgument
 	}
-	b, _ := bufferOf(in, a[0])
+	b, _ := findBuffer(in, a[0])
 	if b == nil {
 		return statusNotFound
 	}
@@ -46,35 +46,35 @@ func getBuffer(in *instance, a []uint64) result {
 	if length == 0 {
 		return statusOK // and nothing is written, as in Envoy
 	}
-	return give(in, (*b)[start:start+length], a[3], a[4])
+	return copyToPlugin(in, (*b)[start:start+length], a[3], a[4])
 }
 
-func bufferStatus(in *instance, a []uint64) result {
-	b, _ := bufferOf(in, a[0])
+func getBufferStatus(in *instance, a []uint64) abiStatus {
+	b, _ := findBuffer(in, a[0])
 	if b == nil {
 		return statusNotFound
 	}
-	if in.put32(a[1], uint32(len(*b))) != statusOK { //nolint:gosec // bodies are bounded
+	if in.writeUint32(a[1], uint32(len(*b))) != statusOK { //nolint:gosec // bodies are bounded
 		return statusInvalidMemoryAccess
 	}
-	return in.put32(a[2], 0)
+	return in.writeUint32(a[2], 0)
 }
 
 // setBuffer changes a body: at its beginning so many bytes are replaced, at its end more are added.
-func setBuffer(in *instance, a []uint64) result {
-	b, body := bufferOf(in, a[0])
-	data := in.bytes(a[3], a[4])
+func setBufferBytes(in *instance, a []uint64) abiStatus {
+	b, body := findBuffer(in, a[0])
+	data := in.readBytes(a[3], a[4])
 	start, length := a[1], a[2]
 	switch {
 	case b == nil:
 		return statusNotFound
 	case !body:
 		return statusBadArgument
-	case !in.current.sides[a[0]].memory.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
-		return in.exceeded("buffered data")
+	case !in.currentStream.messages[a[0]].memory.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
+		return in.failOnLimit("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
-		in.spend(len(rest))
+		in.chargeWork(len(rest))
 		*b = append(append(make([]byte, 0, len(data)+len(rest)), data...), rest...)
 	case start >= uint64(len(*b)):
 		*b = append(*b, data...)

@@ -51,14 +51,14 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 			if err == nil {
 				return f, nil
 			}
-			err = fmt.Errorf("plugin %q: %w", called(name, c.GetConfig()), err)
+			err = fmt.Errorf("plugin %q: %w", displayName(name, c.GetConfig()), err)
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := newAbsent(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
-			var waits *waitError
-			if errors.As(err, &waits) {
-				a.pending = waits.pending
+			a := newSkippedPlugin(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
+			var waitErr *waitError
+			if errors.As(err, &waitErr) {
+				a.pending = waitErr.pending
 			}
 			return a, nil
 		},
@@ -67,8 +67,8 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 
 // compile makes the filter of a plugin.
 func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
-	if builtIn, ok := extensionOf(c); ok {
-		return h.extension(name, builtIn, c)
+	if builtIn, ok := extensionName(c); ok {
+		return h.compileExtension(name, builtIn, c)
 	}
 	config, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
 	if err != nil {
@@ -79,39 +79,39 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	if f := h.filters.Find(key); f != nil {
 		return f, nil
 	}
-	source, inline, err := h.source(c.GetVmConfig())
+	source, inline, err := h.moduleSource(c.GetVmConfig())
 	if err != nil {
 		return nil, err
 	}
 	if h.Offline {
-		return newAbsent(name), nil
+		return newSkippedPlugin(name), nil
 	}
-	l := h.load(called(name, c), source, inline, c.GetVmConfig())
-	tries, got := l.tries.Load(), l.state.Load()
-	pending := &filter.Pending{What: "the module of plugin " + called(name, c), Over: func() bool { return l.tries.Load() != tries }}
+	l := h.loadModule(displayName(name, c), source, inline, c.GetVmConfig())
+	tries, got := l.version.Load(), l.result.Load()
+	pending := &filter.Pending{Description: "the module of plugin " + displayName(name, c), IsDone: func() bool { return l.version.Load() != tries }}
 	switch {
 	case got == nil:
-		pending.Holds = true
+		pending.BlocksPush = true
 		return nil, &waitError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
 		return nil, &waitError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	f, err := h.start(startupKey{key, got.module}, called(name, c), func(s *startup) (filter.HTTP, error) {
-		p, err := newPlugin(h, got.module, called(name, c), c)
+	f, err := h.startFilter(startupKey{key, got.module}, displayName(name, c), func(s *startup) (filter.HTTP, error) {
+		p, err := newPlugin(h, got.module, displayName(name, c), c)
 		if err != nil {
 			return nil, err
 		}
-		f := &httpFilter{Named: filter.Named(name), plugin: p, open: failsOpen(c), startup: s, loading: l}
-		runtime.AddCleanup(f, (*plugin).end, p)
+		f := &httpFilter{Named: filter.Named(name), plugin: p, failOpen: failsOpen(c), startup: s, moduleLoad: l}
+		runtime.AddCleanup(f, (*plugin).shutDown, p)
 		return f, nil
 	})
 	if running, ok := f.(*httpFilter); ok {
-		return h.filters.Get(key, func() (*httpFilter, error) { return running, nil })
+		return h.filters.GetOrCreate(key, func() (*httpFilter, error) { return running, nil })
 	}
-	if waits, ok := errors.AsType[*waitError](err); ok {
+	if waitErr, ok := errors.AsType[*waitError](err); ok {
 		// The module stays loaded for as long as the chain waits for the plugin.
-		over := waits.pending.Over
-		waits.pending.Over = func() bool { return over() || pending.Over() }
+		over := waitErr.pending.IsDone
+		waitErr.pending.IsDone = func() bool { return over() || pending.IsDone() }
 	}
 	return nil, err
 }
@@ -119,11 +119,11 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 // httpFilter is a plugin's place in chains.
 type httpFilter struct {
 	filter.Named
-	plugin *plugin
-	open   bool
+	plugin   *plugin
+	failOpen bool
 	// loading keeps the module known for as long as it is used: another configuration of the plugin needs no registry.
-	loading *loading
-	startup *startup
+	moduleLoad *moduleLoad
+	startup    *startup
 }
 
 // Notes are the functions that the plugin has called in vain.
@@ -132,23 +132,23 @@ func (f *httpFilter) Notes() []string { return f.plugin.module.notes() }
 // Pending implements what [filter.Pending] says: the notes have changed when the plugin has missed another function.
 func (f *httpFilter) Pending() *filter.Pending {
 	m := f.plugin.module
-	known := m.misses.Load()
-	return &filter.Pending{What: "nothing", Over: func() bool { return m.misses.Load() != known }}
+	known := m.unimplementedCount.Load()
+	return &filter.Pending{Description: "nothing", IsDone: func() bool { return m.unimplementedCount.Load() != known }}
 }
 
 // here begins the image of a plugin that is a filter of the program's own. No such host exists, ever (RFC 6761).
-const here = "oci://gowaypoint.invalid/"
+const extensionImagePrefix = "oci://gowaypoint.invalid/"
 
 // extensionOf returns the name of the extension that a plugin asks for. ok: it asks for one.
-func extensionOf(plugin *wasmv3.PluginConfig) (name string, ok bool) {
-	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), here)
+func extensionName(plugin *wasmv3.PluginConfig) (name string, ok bool) {
+	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), extensionImagePrefix)
 	name, _, _ = strings.Cut(name, "@")
 	name, _, _ = strings.Cut(name, ":")
 	return name, ok
 }
 
 // extension makes the filter of an extension.
-func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
+func (h *host) compileExtension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
 	config := &wrapperspb.StringValue{}
 	if c := plugin.GetConfiguration(); c != nil {
 		if err := c.UnmarshalTo(config); err != nil {
@@ -161,7 +161,7 @@ func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (f
 			// The key omits the resource version, so that only a change of pluginConfig
 			// resets the filter's state.
 			key := startupKey{config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00")}
-			return h.start(key, called(name, plugin), func(s *startup) (filter.HTTP, error) {
+			return h.startFilter(key, displayName(name, plugin), func(s *startup) (filter.HTTP, error) {
 				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 				if err == nil {
 					fromprogram.Retain(f, s)
@@ -172,7 +172,7 @@ func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (f
 		names = append(names, e.Name())
 	}
 	if h.RateLimits != nil && extension == callerlimit.Name {
-		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(called(name, plugin)), []byte(config.GetValue()), h.Log)
+		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(displayName(name, plugin)), []byte(config.GetValue()), h.Log)
 		if err != nil {
 			return nil, err
 		}
@@ -193,15 +193,15 @@ func Network() filter.Compiler[filter.Network] {
 				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
 			if !failsOpen(c.GetConfig()) {
-				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", called(name, c.GetConfig()))
+				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", displayName(name, c.GetConfig()))
 			}
-			return newAbsent(name, fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so connections skip the plugin", called(name, c.GetConfig()))), nil
+			return newSkippedPlugin(name, fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so connections skip the plugin", displayName(name, c.GetConfig()))), nil
 		},
 	}
 }
 
 // called is the plugin's name for people.
-func called(name string, plugin *wasmv3.PluginConfig) string {
+func displayName(name string, plugin *wasmv3.PluginConfig) string {
 	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~") // behind it istiod says of what kind the manifest was
 	return name
 }
@@ -212,13 +212,13 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 }
 
 // absent is a plugin that all pass without.
-type absent struct {
-	filter.Inert
+type skippedPlugin struct {
+	filter.Noop
 	pending *filter.Pending
 }
 
-func newAbsent(name string, notes ...string) *absent {
-	return &absent{Inert: filter.Inert{Named: filter.Named(name), Noted: notes}}
+func newSkippedPlugin(name string, notes ...string) *skippedPlugin {
+	return &skippedPlugin{Noop: filter.Noop{Named: filter.Named(name), NoteList: notes}}
 }
 
-func (f *absent) Pending() *filter.Pending { return f.pending }
+func (f *skippedPlugin) Pending() *filter.Pending { return f.pending }

@@ -37,14 +37,14 @@ func TestFailurePolicy(t *testing.T) {
 				t.Errorf("%s %v: %v", kind, c.plugin, err)
 				return
 			}
-			said := ""
+			msg := ""
 			if err != nil {
-				said = err.Error()
+				msg = err.Error()
 			} else {
-				said = strings.Join(f.(filter.Noter).Notes(), "")
+				msg = strings.Join(f.(filter.NoteReporter).Notes(), "")
 			}
-			if !strings.Contains(said, `"`+name+`"`) {
-				t.Errorf("%s %v: %q does not name it", kind, c.plugin, said)
+			if !strings.Contains(msg, `"`+name+`"`) {
+				t.Errorf("%s %v: %q does not name it", kind, c.plugin, msg)
 			}
 		}
 		h, err := HTTP(Options{}).New("filter", &httpv3.Wasm{Config: c.plugin})

@@ -30,7 +30,7 @@ type Options struct {
 	// Secrets has the pull secrets of images.
 	Secrets *Secrets
 	// Fetch gets modules.
-	Fetch *fetch.Fetcher
+	Fetcher *fetch.Fetcher
 	// MemoryLimit returns the current memory limit of the process in bytes. If it
 	// is nil or returns 0, a limit of 1 GiB is assumed.
 	MemoryLimit func() int64
@@ -39,7 +39,7 @@ type Options struct {
 	// Offline: nothing is fetched, and plugins count as being there.
 	Offline bool
 	// Changed is called, from any goroutine, when a filter that waited for its module is to be compiled again. nil: nobody does that.
-	Changed func()
+	OnChange func()
 	// Log is theirs. nil: silence.
 	Log *slog.Logger
 }
@@ -47,16 +47,16 @@ type Options struct {
 // host is what all plugins of a program have in common.
 type host struct {
 	Options
-	modules filter.Shared[string, loading] // by their source; each is fetched once
-	shared  shared
-	custom  custom
-	pause   time.Duration // before a module is fetched again that could not be had
+	modules       filter.WeakCache[string, moduleLoad] // by their source; each is fetched once
+	sharedData    sharedStore
+	customMetrics metricRegistry
+	retryDelay    time.Duration // before a module is fetched again that could not be had
 
 	memory *memoryPool
 
-	filters  filter.Shared[string, httpFilter] // running plugins, by name and configuration
-	startups filter.Shared[startupKey, startup]
-	starting atomic.Int32 // how many startups are in their first attempt
+	filters       filter.WeakCache[string, httpFilter] // running plugins, by name and configuration
+	startups      filter.WeakCache[startupKey, startup]
+	startingCount atomic.Int32 // how many startups are in their first attempt
 }
 
 func newHost(o Options) *host {
@@ -66,14 +66,14 @@ func newHost(o Options) *host {
 	if o.Stats == nil {
 		o.Stats = metrics.NewStats()
 	}
-	if o.Fetch == nil {
-		o.Fetch = &fetch.Fetcher{}
+	if o.Fetcher == nil {
+		o.Fetcher = &fetch.Fetcher{}
 	}
-	return &host{Options: o, pause: firstPause, memory: newMemoryPool(o.MemoryLimit)}
+	return &host{Options: o, retryDelay: minRetryDelay, memory: newMemoryPool(o.MemoryLimit)}
 }
 
-func (h *host) changed() {
-	if h.Changed != nil {
-		go h.Changed() // the caller may hold what that needs
+func (h *host) notifyChange() {
+	if h.OnChange != nil {
+		go h.OnChange() // the caller may hold what that needs
 	}
 }

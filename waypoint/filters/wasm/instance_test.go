@@ -14,10 +14,10 @@ import (
 )
 
 // inside gets into the only instance of a plugin.
-func inside(t *testing.T, f *httpFilter) *instance {
+func lockOnlyInstance(t *testing.T, f *httpFilter) *instance {
 	t.Helper()
 	in := (*f.plugin.instances.Load())[0]
-	if !in.back() {
+	if !in.lockIfHealthy() {
 		t.Fatal("the instance is broken")
 	}
 	return in
@@ -25,18 +25,18 @@ func inside(t *testing.T, f *httpFilter) *instance {
 
 // A request that waits for the plugin gets an answer when its instance breaks, and the instance's memory is given back.
 func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
-	f, _ := start(t, "")
+	f, _ := startPlugin(t, "")
 	waits := filtertest.New("GET", "/", "x-do: call:/there-is-no-cluster")
 	done := make(chan filter.Action)
 	go func() { done <- f.Request(waits) }()
-	in := inside(t, f)
+	in := lockOnlyInstance(t, f)
 	for len(in.streams) == 0 {
-		in.leave()
+		in.unlock()
 		runtime.Gosched()
-		in = inside(t, f)
+		in = lockOnlyInstance(t, f)
 	}
 	mod := in.mod
-	in.leave()
+	in.unlock()
 	f.Request(filtertest.New("GET", "/", "x-do: panic"))
 	select {
 	case a := <-done:
@@ -52,49 +52,49 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 }
 
 // A request that breaks an instance does not break the next one, too, on the way of its answer.
-func TestBrokenOnce(t *testing.T) {
-	f, _ := start(t, "")
+func TestFailedRequestBreaksOnlyOneInstance(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: panic")
 	f.Request(x)
 	x.Response = &message.Head{Status: x.TakeReply().Status}
 	f.Response(x)
-	if x.Replied() {
+	if x.HasReply() {
 		t.Errorf("the plugin has failed at it again: %+v", x.TakeReply())
 	}
 }
 
 // News from before, or for the other side, lets nothing pass that the plugin holds back.
-func TestRestOutlastsOldNews(t *testing.T) {
-	f, _ := start(t, "")
-	s := &stream{f: f, in: inside(t, f)}
-	s.sides[request].wake = make(chan struct{}, 1)
+func TestStaleWakeUpDoesNotResume(t *testing.T) {
+	f, _ := startPlugin(t, "")
+	s := &streamContext{f: f, instance: lockOnlyInstance(t, f)}
+	s.messages[dirRequest].wake = make(chan struct{}, 1)
 	s.wakeUp()
 	waits := 0
-	err := s.rest(request, func(woken <-chan struct{}) error {
+	err := s.waitForResume(dirRequest, func(woken <-chan struct{}) error {
 		if waits++; waits == 2 {
-			s.in.back()
-			s.sides[request].resumed = true
+			s.instance.lockIfHealthy()
+			s.messages[dirRequest].resumed = true
 			s.wakeUp()
-			s.in.leave()
+			s.instance.unlock()
 		}
 		<-woken
 		return nil
 	})
-	s.in.leave()
+	s.instance.unlock()
 	if err != nil || waits != 2 {
 		t.Errorf("it has waited %d times, want 2; %v", waits, err)
 	}
 }
 
 // While others keep the plugin busy a body waits for it: it neither fails nor passes without the plugin. Instances do not add up meanwhile.
-func TestBusyPlugin(t *testing.T) {
-	f, _ := start(t, "")
-	f.open = true
+func TestBodyWaitsForBusyPlugin(t *testing.T) {
+	f, _ := startPlugin(t, "")
+	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: request-body")
-	filtertest.LifeOf(x).Body = []byte("hello")
+	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
-	in := inside(t, f)
-	time.AfterFunc(5*patience, in.leave)
+	in := lockOnlyInstance(t, f)
+	time.AfterFunc(5*busyInstanceTimeout, in.unlock)
 	var others sync.WaitGroup
 	for range 4 * runtime.GOMAXPROCS(0) {
 		others.Go(func() {
@@ -103,7 +103,7 @@ func TestBusyPlugin(t *testing.T) {
 			f.Finish(x)
 		})
 	}
-	if got := read(t, filtertest.LifeOf(x).Given); got != "HELLO" {
+	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "HELLO" {
 		t.Errorf("%q has passed", got)
 	}
 	others.Wait()
@@ -111,23 +111,23 @@ func TestBusyPlugin(t *testing.T) {
 		t.Errorf("%d instances", n)
 	}
 	f.Finish(x)
-	in = inside(t, f)
-	defer in.leave()
+	in = lockOnlyInstance(t, f)
+	defer in.unlock()
 	if len(in.streams) != 0 {
 		t.Errorf("%d requests are over, and still known", len(in.streams))
 	}
 }
 
 // A plugin may close a request when it sees the answer: the client does not get that.
-func TestClosedAtAnswer(t *testing.T) {
-	f, _ := start(t, "")
+func TestCloseStreamDuringResponse(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
 	f.Request(x)
-	in := inside(t, f)
-	in.current, _ = x.Local(f).(*stream)
-	closeStream(in, []uint64{response})
-	in.current = nil
-	in.leave()
+	in := lockOnlyInstance(t, f)
+	in.currentStream, _ = x.Local(f).(*streamContext)
+	closeStream(in, []uint64{dirResponse})
+	in.currentStream = nil
+	in.unlock()
 	x.Response = &message.Head{Status: 200}
 	f.Response(x)
 	if r := x.TakeReply(); r.Status != 503 {
@@ -136,14 +136,14 @@ func TestClosedAtAnswer(t *testing.T) {
 }
 
 // A timer that is set anew takes the place of the one before.
-func TestTimerSetAgain(t *testing.T) {
-	f, _ := start(t, "")
+func TestSetTickPeriodReplacesTimer(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	before := runtime.NumGoroutine()
-	in := inside(t, f)
+	in := lockOnlyInstance(t, f)
 	for range 100 {
-		in.tick(time.Hour)
+		in.setTickPeriod(time.Hour)
 	}
-	in.leave()
+	in.unlock()
 	for end := time.Now().Add(time.Minute); runtime.NumGoroutine() > before+50; runtime.Gosched() {
 		if time.Now().After(end) {
 			t.Fatalf("%d goroutines, %d before", runtime.NumGoroutine(), before)
@@ -152,14 +152,14 @@ func TestTimerSetAgain(t *testing.T) {
 }
 
 // Empty messages take memory, too.
-func TestSharedIsBounded(t *testing.T) {
-	f, _ := start(t, "")
-	in := inside(t, f)
-	defer in.leave()
+func TestSharedQueueIsBounded(t *testing.T) {
+	f, _ := startPlugin(t, "")
+	in := lockOnlyInstance(t, f)
+	defer in.unlock()
 	if got := registerQueue(in, []uint64{0, 0, 8}); got != statusOK {
 		t.Fatal(got)
 	}
-	for range maxShared / entry {
+	for range maxSharedBytes / entryOverhead {
 		if enqueue(in, []uint64{1, 0, 0}) != statusOK {
 			return
 		}
@@ -168,105 +168,105 @@ func TestSharedIsBounded(t *testing.T) {
 }
 
 // parts is a body whose pieces come when the test sends them.
-type parts chan string
+type chanBody chan string
 
-func (p parts) Read(b []byte) (int, error) {
-	piece, more := <-p
+func (p chanBody) Read(b []byte) (int, error) {
+	chunk, more := <-p
 	if !more {
 		return 0, io.EOF
 	}
-	return copy(b, piece), nil
+	return copy(b, chunk), nil
 }
-func (p parts) Buffered() (int, bool)   { return 0, false }
-func (p parts) Trailer() *header.Fields { return nil }
-func (p parts) Close()                  {}
+func (p chanBody) Buffered() (int, bool)   { return 0, false }
+func (p chanBody) Trailer() *header.Fields { return nil }
+func (p chanBody) Close()                  {}
 
 // What a plugin has held back of a body goes on when the plugin says so, though nothing more may come for long.
-func TestBodyGoesOnBetweenPieces(t *testing.T) {
-	f, _ := start(t, "")
+func TestBodyResumesBetweenChunks(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("POST", "/", "x-do: request-body")
 	f.Request(x)
-	s, _ := x.Local(f).(*stream)
-	from := make(parts, 1)
-	body := newPassage(s, request, from)
+	s, _ := x.Local(f).(*streamContext)
+	from := make(chanBody, 1)
+	body := newPluginBody(s, dirRequest, from)
 	from <- "hello"
-	came := make(chan string)
+	received := make(chan string)
 	go func() {
 		for b := make([]byte, 100); ; {
 			n, err := body.Read(b)
-			came <- string(b[:n])
+			received <- string(b[:n])
 			if err != nil {
 				return
 			}
 		}
 	}()
 	for held := false; !held; runtime.Gosched() { // the plugin has seen it
-		in := inside(t, f)
-		held = s.sides[request].wake != nil
-		in.leave()
+		in := lockOnlyInstance(t, f)
+		held = s.messages[dirRequest].wake != nil
+		in.unlock()
 	}
-	in := inside(t, f)
-	in.current = s
-	goOn(in, []uint64{request})
-	in.current = nil
-	in.leave()
-	if got := <-came; got != "hello" {
+	in := lockOnlyInstance(t, f)
+	in.currentStream = s
+	continueStream(in, []uint64{dirRequest})
+	in.currentStream = nil
+	in.unlock()
+	if got := <-received; got != "hello" {
 		t.Errorf("%q", got)
 	}
 	from <- " again"
 	close(from)
-	if got := <-came; got != " AGAIN" { // which it sees by itself, with the end
+	if got := <-received; got != " AGAIN" { // which it sees by itself, with the end
 		t.Errorf("%q", got)
 	}
-	<-came
+	<-received
 }
 
 // A plugin cannot make a request, or the metrics, as long as it likes.
-func TestNamesAreBounded(t *testing.T) {
-	f, _ := start(t, "")
+func TestPropertiesAndMetricsAreBounded(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/")
 	f.Request(x)
-	in := inside(t, f)
-	defer in.leave()
-	in.current, _ = x.Local(f).(*stream)
-	defer func() { in.current = nil }()
+	in := lockOnlyInstance(t, f)
+	defer in.unlock()
+	in.currentStream, _ = x.Local(f).(*streamContext)
+	defer func() { in.currentStream = nil }()
 	long := uint64(1000)
 	set, defined := 0, 0
-	for set < maxState && setProperty(in, []uint64{16, long, 16, long}) == statusOK {
+	for set < maxPropertyBytes && setProperty(in, []uint64{16, long, 16, long}) == statusOK {
 		set++
 	}
-	for defined < maxNames && in.put32(16, uint32(defined)) == statusOK && defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { //nolint:gosec // few
+	for defined < maxMetricNameBytes && in.writeUint32(16, uint32(defined)) == statusOK && defineMetric(in, []uint64{0, 16, long, 8}) == statusOK { //nolint:gosec // few
 		defined++
 	}
-	if set > maxState/2000 || defined > maxNames/1000 {
+	if set > maxPropertyBytes/2000 || defined > maxMetricNameBytes/1000 {
 		t.Errorf("%d properties, %d metrics", set, defined)
 	}
 }
 
 // trailed is a body with trailers.
-type trailed struct {
-	parts
+type bodyWithTrailers struct {
+	chanBody
 	trailers header.Fields
 }
 
-func (b *trailed) Trailer() *header.Fields { return &b.trailers }
+func (b *bodyWithTrailers) Trailer() *header.Fields { return &b.trailers }
 
 // A plugin that holds an answer back is shown its trailers, and lets it go then, also if it has no function for those of requests.
-func TestHeldAnswerEndsWithItsTrailers(t *testing.T) {
-	f, _ := start(t, "")
-	f.plugin.module.has[onRequestTrailers] = false
-	defer func() { f.plugin.module.has[onRequestTrailers] = true }()
+func TestPausedResponseResumesOnTrailers(t *testing.T) {
+	f, _ := startPlugin(t, "")
+	f.plugin.module.hasCallback[onRequestTrailers] = false
+	defer func() { f.plugin.module.hasCallback[onRequestTrailers] = true }()
 	x := filtertest.New("GET", "/", "x-do: response-body")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
-	from := &trailed{parts: make(parts, 1)}
+	from := &bodyWithTrailers{chanBody: make(chanBody, 1)}
 	from.trailers.SetName("x-sum", "1")
-	from.parts <- "hello"
-	close(from.parts)
-	came := make(chan string, 1)
-	go func() { came <- read(t, newPassage(x.Local(f).(*stream), response, from)) }()
+	from.chanBody <- "hello"
+	close(from.chanBody)
+	received := make(chan string, 1)
+	go func() { received <- readBodyOrError(t, newPluginBody(x.Local(f).(*streamContext), dirResponse, from)) }()
 	select {
-	case got := <-came:
+	case got := <-received:
 		if got != "hello" {
 			t.Errorf("%q", got)
 		}

@@ -16,7 +16,7 @@ func (e limitError) Error() string { return string(e) }
 const errTooManyHostCalls limitError = "plugin made too many host calls, possibly in an infinite loop"
 
 // isLimit reports whether err was caused by one of the proxy's limits.
-func isLimit(err error) bool {
+func isLimitError(err error) bool {
 	_, limit := errors.AsType[limitError](err)
 	return limit || isOutOfMemory(err)
 }
@@ -43,25 +43,25 @@ const (
 // maxWork limits the bytes that host functions copy for one callback, apart from
 // bodies. The meter sees only the plugin's own code, so a loop of host calls
 // would otherwise run for minutes.
-const maxWork = 64 << 20
+const maxHostWork = 64 << 20
 
 // startupWork replaces maxWork while a plugin starts.
-const startupWork = 16 * maxWork
+const startupHostWork = 16 * maxHostWork
 
 // callCost is the work that every host call counts as, so a callback can make
 // about 65,000 of them.
-const callCost = 1 << 10
+const hostCallCost = 1 << 10
 
 // allow sets the limits for the next call into the plugin.
-func (in *instance) allow(slices, work int) {
-	in.slices.Set(uint64(slices)) //nolint:gosec // It is positive.
-	in.stackSize.Set(0)
+func (in *instance) setCallLimits(slices, work int) {
+	in.slicesGlobal.Set(uint64(slices)) //nolint:gosec // It is positive.
+	in.stackGlobal.Set(0)
 	in.workLeft = work
 }
 
 // spend counts work that the host does for the plugin. Beyond the limit it
 // panics, which wazero turns into a trap.
-func (in *instance) spend(bytes int) {
+func (in *instance) chargeWork(bytes int) {
 	if in.workLeft -= bytes; in.workLeft < 0 {
 		panic(errTooManyHostCalls)
 	}
@@ -69,37 +69,37 @@ func (in *instance) spend(bytes int) {
 
 // exceeded fails the current request, if there is one, because a host function
 // has hit a limit. The instance stays usable. It returns the function's status.
-func (in *instance) exceeded(what string) result {
-	in.current.exceeded(what)
+func (in *instance) failOnLimit(resource string) abiStatus {
+	in.currentStream.failOnLimit(resource)
 	return statusInternalFailure
 }
 
 // exceeded responds with 503, unless s is nil or has ended. The caller must be
 // inside the instance.
-func (s *stream) exceeded(what string) {
-	if s != nil && !s.over && s.reply == nil {
-		s.reply = new(callout.NoMemory("Wasm plugin " + s.f.plugin.name + " exceeded the limit for " + what))
+func (s *streamContext) failOnLimit(resource string) {
+	if s != nil && !s.finished && s.reply == nil {
+		s.reply = new(callout.NoMemoryReply("Wasm plugin " + s.f.plugin.name + " exceeded the limit for " + resource))
 		s.wakeUp()
 	}
 }
 
 // keep accounts for n bytes that the plugin adds to the current request's
 // headers or local response. If it returns false, the request has failed.
-func (in *instance) keep(n int) bool {
-	s := in.current
-	if s == nil || s.over {
+func (in *instance) reserveAddedBytes(n int) bool {
+	s := in.currentStream
+	if s == nil || s.finished {
 		return true
 	}
 	// Most plugins add a few headers, which is not worth a reservation.
 	const small = 8 << 10
-	if s.added += n + entry; s.added <= small {
+	if s.addedBytes += n + entryOverhead; s.addedBytes <= small {
 		return true
 	}
-	if s.memory == nil && s.here {
+	if s.memory == nil && s.ownsExchange {
 		s.memory = s.x.Reserve()
 	}
-	if s.memory == nil || !s.memory.Resize(s.added) {
-		s.exceeded("buffered data")
+	if s.memory == nil || !s.memory.Resize(s.addedBytes) {
+		s.failOnLimit("buffered data")
 		return false
 	}
 	return true

@@ -21,12 +21,12 @@ import (
 func mebibytes(n int64) func() int64 { return func() int64 { return n << 20 } }
 
 // status sends a request through f. It returns 0 if the request continues.
-func status(f filter.HTTP, x *filter.Exchange) int {
+func replyStatus(f filter.HTTP, x *filter.Exchange) int {
 	f.Request(x)
 	return x.TakeReply().Status
 }
 
-func TestStartup(t *testing.T) {
+func TestStartupWithinMemoryLimit(t *testing.T) {
 	for _, c := range []struct {
 		module     string
 		limitMiB   int64
@@ -39,10 +39,10 @@ func TestStartup(t *testing.T) {
 		{module: "large-memory", limitMiB: 128, wantErr: "needs about 132 MiB, but only 63 MiB of the 128 MiB memory limit"},
 		{module: "tail-call", limitMiB: 64, wantErr: "tail calls are not supported"},
 	} {
-		f, err := compilePlugin(t, HTTP(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm", file(t, "wat/"+c.module+".wasm", ""))
+		f, err := compilePlugin(t, HTTP(Options{MemoryLimit: mebibytes(c.limitMiB)}), "wasm", filePluginConfig(t, "wat/"+c.module+".wasm", ""))
 		if (err != nil) != (c.wantErr != "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 			t.Errorf("%s: got error %v, want %q", c.module, err, c.wantErr)
-		} else if err == nil && status(f, filtertest.New("GET", "/")) != c.wantStatus {
+		} else if err == nil && replyStatus(f, filtertest.New("GET", "/")) != c.wantStatus {
 			t.Errorf("%s: the status is not %d", c.module, c.wantStatus)
 		}
 	}
@@ -56,7 +56,7 @@ func TestLimitsFailClosed(t *testing.T) {
 		"wat/recursion.wasm": "call stack limit", "plugin.wasm": "execution limit",
 	} {
 		h := newHost(Options{MemoryLimit: mebibytes(64)})
-		config := file(t, module, "")
+		config := filePluginConfig(t, module, "")
 		config.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 		f, err := compilePlugin(t, h.compiler(), "wasm", config)
 		if err != nil {
@@ -65,8 +65,8 @@ func TestLimitsFailClosed(t *testing.T) {
 		idle := h.memory.used
 		x := filtertest.New("GET", "/", "x-do: loop")
 		f.Request(x)
-		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Why, want) {
-			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Why, want)
+		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, want) {
+			t.Errorf("%s: got %d %q, want 503 and %q", module, r.Status, r.Reason, want)
 		}
 		if h.memory.used >= idle {
 			t.Errorf("%s: %d bytes are reserved, and %d were before", module, h.memory.used, idle)
@@ -78,13 +78,13 @@ func TestLimitsFailClosed(t *testing.T) {
 // A client cannot get a body past a FAIL_OPEN guard by making another request
 // exceed a limit.
 func TestLimitFailsOtherBodies(t *testing.T) {
-	f, _ := start(t, "")
-	f.open = true
+	f, _ := startPlugin(t, "")
+	f.failOpen = true
 	x := filtertest.New("POST", "/", "x-do: body-denied")
-	filtertest.LifeOf(x).Body = []byte("hello")
+	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Request(x)
 	f.Request(filtertest.New("GET", "/", "x-do: loop"))
-	if got := read(t, filtertest.LifeOf(x).Given); got != "wasm_fail_stream" {
+	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "wasm_fail_stream" {
 		t.Errorf("the body is %q, want it to fail", got)
 	}
 }
@@ -94,7 +94,7 @@ func TestModuleTooLargeToCompile(t *testing.T) {
 	peak, _ := compileCost(size, meter.Size{Code: size / 4 * 3})
 	for limit, wantFit := range map[int64]bool{64: false, 128: true} {
 		ran := false
-		err := newMemoryPool(mebibytes(limit)).borrow("compiling", peak, func() { ran = true })
+		err := newMemoryPool(mebibytes(limit)).withTransient("compiling", peak, func() { ran = true })
 		if ran != wantFit || isOutOfMemory(err) == wantFit {
 			t.Errorf("with %d MiB: ran = %t, error %v", limit, ran, err)
 		}
@@ -106,22 +106,22 @@ func TestStartupIsRetried(t *testing.T) {
 	var limit atomic.Int64
 	limit.Store(128 << 20)
 	h := newHost(Options{MemoryLimit: limit.Load})
-	h.pause = 10 * time.Millisecond
-	config := file(t, "wat/large-memory.wasm", "")
+	h.retryDelay = 10 * time.Millisecond
+	config := filePluginConfig(t, "wat/large-memory.wasm", "")
 	_, err := compilePlugin(t, h.compiler(), "wasm", config)
-	waits, ok := errors.AsType[*waitError](err)
+	waitErr, ok := errors.AsType[*waitError](err)
 	if !ok || !isOutOfMemory(err) {
 		t.Fatal(err)
 	}
 	limit.Store(1 << 30)
-	within(t, "the plugin starts", func() bool { _, err := h.compiler().New("wasm", config); return err == nil })
-	if !waits.pending.Over() {
+	eventually(t, "the plugin starts", func() bool { _, err := h.compiler().New("wasm", config); return err == nil })
+	if !waitErr.pending.IsDone() {
 		t.Error("the chain is not recompiled")
 	}
 }
 
 func TestBodyLimits(t *testing.T) {
-	f, _ := start(t, "")
+	f, _ := startPlugin(t, "")
 	body := strings.Repeat("A", 2<<20)
 	for _, c := range []struct {
 		bufferLimit int
@@ -129,17 +129,17 @@ func TestBodyLimits(t *testing.T) {
 		want        string
 	}{{0, false, "request_payload_too_large"}, {4 << 20, false, body}, {4 << 20, true, "overload"}} {
 		x := filtertest.New("POST", "/", "x-do: request-body")
-		life := filtertest.LifeOf(x)
-		x.Conn.BufferLimit, life.Body, life.Full = c.bufferLimit, []byte(body), c.noMemory
+		life := filtertest.CallbacksOf(x)
+		x.Conn.BufferLimit, life.Body, life.BudgetExhausted = c.bufferLimit, []byte(body), c.noMemory
 		f.Request(x)
-		if got := read(t, life.Given); got != c.want {
+		if got := readBodyOrError(t, life.BodySource); got != c.want {
 			t.Errorf("limit %d: got %.30q, want %.30q", c.bufferLimit, got, c.want)
 		}
 	}
 }
 
 func TestStopIteration(t *testing.T) {
-	config := file(t, "wat/stop-iteration.wasm", "")
+	config := filePluginConfig(t, "wat/stop-iteration.wasm", "")
 	config.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
 	f, err := compilePlugin(t, HTTP(Options{}), "wasm", config)
 	if err != nil {
@@ -147,10 +147,10 @@ func TestStopIteration(t *testing.T) {
 	}
 	for body, want := range map[string]int{"hello": 0, "denied": 403, strings.Repeat("x", 100_000): 0} {
 		x := filtertest.New("POST", "/")
-		filtertest.LifeOf(x).Body = []byte(body)
-		if got := status(f, x); got != want {
+		filtertest.CallbacksOf(x).Body = []byte(body)
+		if got := replyStatus(f, x); got != want {
 			t.Errorf("%.10s: got status %d before the headers were forwarded, want %d", body, got, want)
-		} else if want == 0 && read(t, filtertest.LifeOf(x).Given) != body {
+		} else if want == 0 && readBodyOrError(t, filtertest.CallbacksOf(x).BodySource) != body {
 			t.Errorf("%.10s: the body has changed", body)
 		}
 	}
@@ -158,13 +158,13 @@ func TestStopIteration(t *testing.T) {
 
 // A plugin that is no longer configured can finish its work, and then all of its
 // memory is released.
-func TestShutdown(t *testing.T) {
-	log := &text{}
+func TestShutdownReleasesMemory(t *testing.T) {
+	log := &logBuffer{}
 	h := newHost(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
-	if _, err := compilePlugin(t, h.compiler(), "wasm", file(t, "wat/shutdown.wasm", "")); err != nil {
+	if _, err := compilePlugin(t, h.compiler(), "wasm", filePluginConfig(t, "wat/shutdown.wasm", "")); err != nil {
 		t.Fatal(err)
 	}
-	within(t, "the memory is released", func() bool {
+	eventually(t, "the memory is released", func() bool {
 		runtime.GC()
 		h.memory.mu.Lock()
 		defer h.memory.mu.Unlock()

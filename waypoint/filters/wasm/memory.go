@@ -35,15 +35,15 @@ func compileCost(length int, size meter.Size) (peak, retained int64) {
 type memoryPool struct {
 	limitFunc func() int64 // Options.MemoryLimit
 
-	mu        sync.Mutex
-	returned  sync.Cond // signals that transient has decreased
-	used      int64
-	transient int64
+	mu             sync.Mutex
+	transientFreed sync.Cond // signals that transient has decreased
+	used           int64
+	transient      int64
 }
 
 func newMemoryPool(limit func() int64) *memoryPool {
 	p := &memoryPool{limitFunc: limit}
-	p.returned.L = &p.mu
+	p.transientFreed.L = &p.mu
 	return p
 }
 
@@ -59,24 +59,24 @@ func (p *memoryPool) limit() int64 {
 
 // A memoryError reports that the pool is exhausted.
 type memoryError struct {
-	what                     string
+	purpose                  string
 	needed, available, limit int64
 }
 
 func (e *memoryError) Error() string {
 	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit "+
 		"are available to Wasm plugins; raise the waypoint's memory limit",
-		e.what, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
+		e.purpose, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
 }
 
 // reserve takes n bytes from the pool, for the purpose that what describes.
 // extra more bytes must be free for a moment, but are not reserved.
-func (p *memoryPool) reserve(what string, n, extra int64) error {
+func (p *memoryPool) reserve(purpose string, n, extra int64) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	limit := p.limit()
 	if free := min(limit/2-p.used, limit/4*3-p.used-extra); n > free {
-		return &memoryError{what, n, free, limit}
+		return &memoryError{purpose, n, free, limit}
 	}
 	p.used += n
 	return nil
@@ -98,19 +98,19 @@ func (p *memoryPool) canSpare(n int64) bool {
 
 // borrow runs f, which needs n bytes until it returns. It waits for other calls
 // of borrow if the memory is not enough for both.
-func (p *memoryPool) borrow(what string, n int64, f func()) error {
+func (p *memoryPool) withTransient(purpose string, n int64, f func()) error {
 	p.mu.Lock()
 	for {
 		limit := p.limit()
 		free := limit/4*3 - p.used
 		if n > free {
 			p.mu.Unlock()
-			return &memoryError{what, n, free, limit}
+			return &memoryError{purpose, n, free, limit}
 		}
 		if n <= free-p.transient {
 			break
 		}
-		p.returned.Wait()
+		p.transientFreed.Wait()
 	}
 	p.transient += n
 	p.mu.Unlock()
@@ -121,7 +121,7 @@ func (p *memoryPool) borrow(what string, n int64, f func()) error {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.transient -= n
-		p.returned.Broadcast()
+		p.transientFreed.Broadcast()
 	}()
 	f()
 	return nil
@@ -129,7 +129,7 @@ func (p *memoryPool) borrow(what string, n int64, f func()) error {
 
 // reclaim prompts the release of plugins and modules that are no longer
 // configured, which happens when the garbage collector finds them.
-func reclaim() { runtime.GC() }
+func reclaimUnused() { runtime.GC() }
 
 // linearMemory is the memory of an instance. It implements wazero's allocator
 // interfaces in order to account for growth.

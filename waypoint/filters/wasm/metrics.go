@@ -9,25 +9,25 @@ import (
 )
 
 // metric is one that a plugin has defined: a counter, a gauge, or for histograms the sum of what was recorded, with how often.
-type metric struct {
-	name    string
-	counter *metrics.Counter
-	gauge   *metrics.Gauge
-	times   *metrics.Counter
+type pluginMetric struct {
+	name        string
+	counter     *metrics.Counter
+	gauge       *metrics.Gauge
+	sampleCount *metrics.Counter
 }
 
 // custom are the metrics of all plugins, by the number that they have plus one. They may be used from any goroutine.
-type custom struct {
-	mu   sync.RWMutex
-	list []metric
-	ids  map[string]uint32 // by name
-	size int               // of the names, in bytes, each with entry more
+type metricRegistry struct {
+	mu        sync.RWMutex
+	list      []pluginMetric
+	ids       map[string]uint32 // by name
+	nameBytes int               // of the names, in bytes, each with entry more
 }
 
 // maxNames bounds the names of metrics: a plugin may make them of what clients send.
-const maxNames = 1 << 20
+const maxMetricNameBytes = 1 << 20
 
-func (c *custom) find(i uint64) (m metric, ok bool) {
+func (c *metricRegistry) find(i uint64) (m pluginMetric, ok bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if i == 0 || i > uint64(len(c.list)) {
@@ -37,18 +37,18 @@ func (c *custom) find(i uint64) (m metric, ok bool) {
 }
 
 // defineMetric makes a metric, which is called wasmcustom.NAME as in Envoy.
-func defineMetric(in *instance, a []uint64) result {
-	text := in.bytes(a[1], a[2])
-	name, stats, c := "wasmcustom."+string(text), in.p.h.Stats, &in.p.h.custom
-	m := metric{name: name}
+func defineMetric(in *instance, a []uint64) abiStatus {
+	text := in.readBytes(a[1], a[2])
+	name, stats, c := "wasmcustom."+string(text), in.plugin.host.Stats, &in.plugin.host.customMetrics
+	m := pluginMetric{name: name}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if id := c.ids[name]; id != 0 {
-		return in.put32(a[3], id)
+		return in.writeUint32(a[3], id)
 	}
-	if c.size += len(name) + entry; c.size > maxNames {
-		c.size -= len(name) + entry
-		in.p.mistake(errors.New("total size of plugin metric names exceeds 1 MiB"))
+	if c.nameBytes += len(name) + entryOverhead; c.nameBytes > maxMetricNameBytes {
+		c.nameBytes -= len(name) + entryOverhead
+		in.plugin.reportError(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure
 	}
 	switch a[0] {
@@ -57,7 +57,7 @@ func defineMetric(in *instance, a []uint64) result {
 	case 1:
 		m.gauge = stats.Gauge(strings.NewReplacer("{", "_", "}", "_").Replace(name))
 	case 2:
-		m.counter, m.times = stats.EnvoyCounter(name+"_sum"), stats.EnvoyCounter(name+"_count")
+		m.counter, m.sampleCount = stats.EnvoyCounter(name+"_sum"), stats.EnvoyCounter(name+"_count")
 	default:
 		return statusBadArgument
 	}
@@ -66,18 +66,18 @@ func defineMetric(in *instance, a []uint64) result {
 		c.ids = map[string]uint32{}
 	}
 	c.ids[name] = uint32(len(c.list)) //nolint:gosec // they are bounded
-	return in.put32(a[3], c.ids[name])
+	return in.writeUint32(a[3], c.ids[name])
 }
 
-func incrementMetric(in *instance, a []uint64) result {
-	m, ok := in.p.h.custom.find(a[0])
+func incrementMetric(in *instance, a []uint64) abiStatus {
+	m, ok := in.plugin.host.customMetrics.find(a[0])
 	by := int64(a[1]) //nolint:gosec // it is an i64
 	switch {
 	case !ok:
 		return statusNotFound
 	case m.gauge != nil:
 		m.gauge.Add(by)
-	case m.times != nil || by <= 0:
+	case m.sampleCount != nil || by <= 0:
 		return statusBadArgument
 	default:
 		m.counter.Add(uint64(by))
@@ -85,30 +85,30 @@ func incrementMetric(in *instance, a []uint64) result {
 	return statusOK
 }
 
-func recordMetric(in *instance, a []uint64) result {
-	m, ok := in.p.h.custom.find(a[0])
+func recordMetric(in *instance, a []uint64) abiStatus {
+	m, ok := in.plugin.host.customMetrics.find(a[0])
 	switch {
 	case !ok:
 		return statusNotFound
 	case m.gauge != nil:
 		m.gauge.Set(a[1])
 		return statusOK
-	case m.times != nil:
-		m.times.Inc()
+	case m.sampleCount != nil:
+		m.sampleCount.Inc()
 	}
 	m.counter.Add(a[1])
 	return statusOK
 }
 
-func getMetric(in *instance, a []uint64) result {
-	m, ok := in.p.h.custom.find(a[0])
+func getMetric(in *instance, a []uint64) abiStatus {
+	m, ok := in.plugin.host.customMetrics.find(a[0])
 	switch {
 	case !ok:
 		return statusNotFound
 	case m.gauge != nil:
-		return in.put64(a[1], m.gauge.Value())
-	case m.times != nil:
+		return in.writeUint64(a[1], m.gauge.Value())
+	case m.sampleCount != nil:
 		return statusBadArgument
 	}
-	return in.put64(a[1], m.counter.Value())
+	return in.writeUint64(a[1], m.counter.Value())
 }

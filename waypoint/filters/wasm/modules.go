@@ -26,14 +26,14 @@ import (
 
 // module is a compiled module. All plugins with the same source share it.
 type module struct {
-	runtime wazero.Runtime
-	code    wazero.CompiledModule
-	old     bool // ABI 0.1.0: a header that is not there is empty text
-	has     [events]bool
-	size    meter.Size
+	runtime     wazero.Runtime
+	code        wazero.CompiledModule
+	legacyABI   bool // ABI 0.1.0: a header that is not there is empty text
+	hasCallback [numCallbacks]bool
+	size        meter.Size
 
-	missed sync.Map // functions that it has called and that are not here
-	misses atomic.Int32
+	unimplemented      sync.Map // functions that it has called and that are not here
+	unimplementedCount atomic.Int32
 }
 
 // compileWithinLimit compiles a module if the pool has enough memory for that.
@@ -43,9 +43,9 @@ func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
 		return nil, err
 	}
 	peak, retained := compileCost(len(bytes), size)
-	what := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
-	if short := pool.borrow(what, peak, func() { m, err = compileModule(bytes) }); short != nil {
-		return nil, short
+	purpose := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
+	if memErr := pool.withTransient(purpose, peak, func() { m, err = compileModule(bytes) }); memErr != nil {
+		return nil, memErr
 	}
 	if err == nil {
 		err = pool.reserve("the compiled module", retained, 0)
@@ -66,7 +66,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 			err = fmt.Errorf("failed to compile the module: %v", v)
 		}
 	}()
-	metered, err := meter.Meter(bytes)
+	metered, err := meter.Instrument(bytes)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +81,8 @@ func compileModule(bytes []byte) (_ *module, err error) {
 		return fail(err)
 	}
 	version := ""
-	for e, name := range eventNames {
-		m.has[e] = m.code.ExportedFunctions()[name] != nil
+	for e, name := range callbackNames {
+		m.hasCallback[e] = m.code.ExportedFunctions()[name] != nil
 	}
 	for name := range m.code.ExportedFunctions() {
 		if v, ok := strings.CutPrefix(name, "proxy_abi_version_"); ok {
@@ -91,7 +91,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 	}
 	switch version {
 	case "0_1_0":
-		m.old = true
+		m.legacyABI = true
 	case "0_2_0", "0_2_1":
 	case "":
 		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
@@ -105,7 +105,7 @@ func compileModule(bytes []byte) (_ *module, err error) {
 			return fail(err)
 		}
 	}
-	if err := link(m.runtime, m.code); err != nil {
+	if err := linkHostFunctions(m.runtime, m.code); err != nil {
 		return fail(err)
 	}
 	runtime.AddCleanup(m, func(r wazero.Runtime) { _ = r.Close(context.Background()) }, m.runtime) // nothing can be done about it
@@ -113,24 +113,24 @@ func compileModule(bytes []byte) (_ *module, err error) {
 }
 
 // loading is a module that is being fetched, or has been.
-type loading struct {
-	state atomic.Pointer[loaded] // nil: nothing has come yet
-	tries atomic.Int32           // how often the state has changed
+type moduleLoad struct {
+	result  atomic.Pointer[loadResult] // nil: nothing has come yet
+	version atomic.Int32               // how often the state has changed
 }
 
-type loaded struct {
+type loadResult struct {
 	module *module
 	err    error
 }
 
 // Pauses between fetches of a module that cannot be had.
 const (
-	firstPause = 10 * time.Second
-	lastPause  = 10 * time.Minute
+	minRetryDelay = 10 * time.Second
+	maxRetryDelay = 10 * time.Minute
 )
 
 // source is where the code of a plugin is.
-func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
+func (h *host) moduleSource(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
 	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
 	switch {
 	case len(local.GetInlineBytes()) > 0:
@@ -138,7 +138,7 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 	case local.GetInlineString() != "":
 		return s, []byte(local.GetInlineString()), nil
 	case local.GetFilename() != "":
-		if inline, err = readFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
+		if inline, err = readModuleFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
 			err = fmt.Errorf("failed to read the module: %w", err)
 		}
 		return s, inline, err
@@ -150,8 +150,8 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 	if s.SHA256 == "nil" { // istiod's word for none
 		s.SHA256 = ""
 	}
-	if ref, ok := env[pullSecret]; ok {
-		if s.PullSecret = h.Secrets.find(ref); s.PullSecret == "" {
+	if ref, ok := env[pullSecretEnv]; ok {
+		if s.PullSecret = h.Secrets.lookup(ref); s.PullSecret == "" {
 			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
@@ -161,11 +161,11 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 // maxModuleBytes returns the size of the largest module that may be read into
 // memory. A larger one could not be compiled anyway.
 func (h *host) maxModuleBytes() int64 {
-	return min(h.memory.limit()/8, cmp.Or(h.Fetch.MaxBytes, fetch.MaxBytes))
+	return min(h.memory.limit()/8, cmp.Or(h.Fetcher.MaxBytes, fetch.MaxBytes))
 }
 
 // explainSize adds what to do to an error about the size of a module.
-func explainSize(err error) error {
+func addSizeHint(err error) error {
 	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
 		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
 			"and at most ISTIO_WASM_MAX_BINARY_SIZE_BYTES", err)
@@ -173,7 +173,7 @@ func explainSize(err error) error {
 	return err
 }
 
-func readFile(name string, limit int64) ([]byte, error) {
+func readModuleFile(name string, limit int64) ([]byte, error) {
 	f, err := os.Open(name) //nolint:gosec // the configuration names it
 	if err != nil {
 		return nil, err
@@ -181,44 +181,44 @@ func readFile(name string, limit int64) ([]byte, error) {
 	defer func() { _ = f.Close() }()
 	out, err := io.ReadAll(io.LimitReader(f, limit+1))
 	if err == nil && int64(len(out)) > limit {
-		err = explainSize(&fetch.TooLargeError{Limit: limit})
+		err = addSizeHint(&fetch.TooLargeError{Limit: limit})
 	}
 	return out, err
 }
 
 // load returns the module of a source, which may still be on its way. A module is fetched once, unless its pull policy is Always and the WasmPlugin has changed. The name
 // is for the log.
-func (h *host) load(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *loading {
+func (h *host) loadModule(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *moduleLoad {
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	sum := sha256.Sum256(inline)
-	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecret] // with another secret the registry may answer otherwise
-	policy := env[forAgent+"WASM_IMAGE_PULL_POLICY"]
+	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecretEnv] // with another secret the registry may answer otherwise
+	policy := env[agentEnvPrefix+"WASM_IMAGE_PULL_POLICY"]
 	// As in Istio, the default is IfNotPresent, except for images tagged "latest".
 	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
 	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
-		key += "\n" + env[forAgent+"WASM_PLUGIN_RESOURCE_VERSION"]
+		key += "\n" + env[agentEnvPrefix+"WASM_PLUGIN_RESOURCE_VERSION"]
 	}
-	l, _ := h.modules.Get(key, func() (*loading, error) {
-		l := &loading{}
-		go h.fetch(name, s, inline, weak.Make(l))
+	l, _ := h.modules.GetOrCreate(key, func() (*moduleLoad, error) {
+		l := &moduleLoad{}
+		go h.fetchWithRetry(name, s, inline, weak.Make(l))
 		return l, nil
 	})
 	return l
 }
 
 // fetch gets and compiles a module. If that fails it tries again, until nobody wants the module any more.
-func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer[loading]) {
-	for pause := h.pause; ; pause = min(2*pause, lastPause) {
+func (h *host) fetchWithRetry(name string, s fetch.Source, inline []byte, to weak.Pointer[moduleLoad]) {
+	for pause := h.retryDelay; ; pause = min(2*pause, maxRetryDelay) {
 		began := time.Now()
 		bytes, err := inline, error(nil)
 		if inline == nil {
 			s.MaxBytes = h.maxModuleBytes()
-			bytes, err = h.Fetch.Module(context.Background(), s)
+			bytes, err = h.Fetcher.FetchModule(context.Background(), s)
 		}
-		got := &loaded{err: explainSize(err)}
+		got := &loadResult{err: addSizeHint(err)}
 		if err == nil {
 			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
-				reclaim()
+				reclaimUnused()
 			}
 		}
 		l := to.Value()
@@ -230,9 +230,9 @@ func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer
 		} else {
 			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
-		if old := l.state.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
-			l.tries.Add(1)
-			h.changed()
+		if old := l.result.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
+			l.version.Add(1)
+			h.notifyChange()
 		}
 		l = nil //nolint:ineffassign,wastedassign // while this goroutine sleeps nobody else may want it
 		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {
@@ -240,7 +240,7 @@ func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer
 		}
 		time.Sleep(pause)
 		if isOutOfMemory(got.err) {
-			reclaim()
+			reclaimUnused()
 		}
 		if to.Value() == nil {
 			return

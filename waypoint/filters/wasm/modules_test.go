@@ -22,40 +22,40 @@ import (
 )
 
 // remote is a plugin whose module comes from a server.
-func remote(t *testing.T, url, config string) *httpv3.Wasm {
+func remotePluginConfig(t *testing.T, url, config string) *httpv3.Wasm {
 	t.Helper()
-	c := file(t, "", config)
+	c := filePluginConfig(t, "", config)
 	c.Config.GetVmConfig().Code = &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{
 		HttpUri: &corev3.HttpUri{Uri: url}, Sha256: "nil",
 	}}}
 	return c
 }
 
-func greeting(f filter.HTTP) string {
+func greetingHeader(f filter.HTTP) string {
 	x := filtertest.New("GET", "/", "x-do: greet")
 	f.Request(x)
 	v, _ := x.Request.Get("x-greeting")
 	return v
 }
 
-func within(t *testing.T, what string, ok func() bool) {
+func eventually(t *testing.T, desc string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatal("not within a minute: " + what)
+			t.Fatal("not within a minute: " + desc)
 		}
 	}
 }
 
 // A module that is in use needs no registry when the plugin's configuration changes, and a new pull secret is tried at once.
-func TestRegistryAway(t *testing.T) {
+func TestReconfigureWithoutRegistry(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
 		t.Fatal(err)
 	}
-	var away atomic.Bool
+	var unavailable atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if away.Load() || r.URL.Path == "/private" {
+		if unavailable.Load() || r.URL.Path == "/private" {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
@@ -64,93 +64,93 @@ func TestRegistryAway(t *testing.T) {
 	defer server.Close()
 	secrets := &Secrets{}
 	c := HTTP(Options{Secrets: secrets})
-	first, err := compilePlugin(t, c, "ext", remote(t, server.URL, "one"))
+	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "one"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	away.Store(true)
+	unavailable.Store(true)
 	for range 3 { // what nobody holds is gone then
 		runtime.GC()
 	}
-	if next, err := compilePlugin(t, c, "ext", remote(t, server.URL, "two")); err != nil || greeting(next) != "two" || greeting(first) != "one" {
+	if next, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL, "two")); err != nil || greetingHeader(next) != "two" || greetingHeader(first) != "one" {
 		t.Errorf("another configuration: %v", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
-		p := remote(t, server.URL+"/private", "")
-		p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{KeyValues: map[string]string{pullSecret: secrets.hide(secret)}}
+		p := remotePluginConfig(t, server.URL+"/private", "")
+		p.Config.GetVmConfig().EnvironmentVariables = &wasmv3.EnvironmentVariables{KeyValues: map[string]string{pullSecretEnv: secrets.store(secret)}}
 		return p
 	}
 	_, err = compilePlugin(t, c, "private", with("old"))
 	var waits *waitError
-	if !errors.As(err, &waits) || waits.pending.Holds {
+	if !errors.As(err, &waits) || waits.pending.BlocksPush {
 		t.Fatal(err)
 	}
-	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.pending.Holds {
+	if _, err := c.New("private", with("new")); !errors.As(err, &waits) || !waits.pending.BlocksPush {
 		t.Errorf("with another secret it is not fetched: %v", err)
 	}
 }
 
 // A chain waits for each version of a plugin. If the module cannot be fetched,
 // the failure policy applies and the fetch is retried.
-func TestVersions(t *testing.T) {
+func TestChainWaitsForEachModuleVersion(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
 		t.Fatal(err)
 	}
 	open := make(chan struct{})
-	var there atomic.Bool
+	var available atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.URL.Path == "/slow":
 			<-open
-		case r.URL.Path == "/later" && !there.Load():
+		case r.URL.Path == "/later" && !available.Load():
 			w.WriteHeader(http.StatusNotFound)
 			return
 		}
 		_, _ = w.Write(module)
 	}))
 	defer server.Close()
-	log := &text{}
+	log := &logBuffer{}
 	var changes atomic.Int32
-	h := newHost(Options{Changed: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
-	h.pause = 10 * time.Millisecond
+	h := newHost(Options{OnChange: func() { changes.Add(1) }, Log: slog.New(slog.NewTextHandler(log, nil))})
+	h.retryDelay = 10 * time.Millisecond
 	c := h.compiler()
 
-	first, err := compilePlugin(t, c, "ext", remote(t, server.URL+"/first", "one"))
-	if err != nil || greeting(first) != "one" {
+	first, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "one"))
+	if err != nil || greetingHeader(first) != "one" {
 		t.Fatal(err)
 	}
-	if again, err := compilePlugin(t, c, "ext", remote(t, server.URL+"/first", "two")); err != nil || greeting(again) != "two" {
+	if again, err := compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/first", "two")); err != nil || greetingHeader(again) != "two" {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
-	next, err := c.New("ext", remote(t, server.URL+"/slow", "three"))
+	next, err := c.New("ext", remotePluginConfig(t, server.URL+"/slow", "three"))
 	fetching, ok := errors.AsType[*waitError](err)
 	if !ok {
 		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
 	waits := fetching.pending
-	if !waits.Holds || waits.Over() {
+	if !waits.BlocksPush || waits.IsDone() {
 		t.Errorf("%+v", waits)
 	}
 	close(open)
-	within(t, "the new version", waits.Over)
-	if next, err = compilePlugin(t, c, "ext", remote(t, server.URL+"/slow", "three")); err != nil || greeting(next) != "three" {
+	eventually(t, "the new version", waits.IsDone)
+	if next, err = compilePlugin(t, c, "ext", remotePluginConfig(t, server.URL+"/slow", "three")); err != nil || greetingHeader(next) != "three" {
 		t.Error(err)
 	}
 
-	_, err = compilePlugin(t, c, "other", remote(t, server.URL+"/later", ""))
-	var refused *waitError
-	if !errors.As(err, &refused) || refused.pending.Holds || !strings.Contains(err.Error(), "status 404") {
+	_, err = compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", ""))
+	var fetchErr *waitError
+	if !errors.As(err, &fetchErr) || fetchErr.pending.BlocksPush || !strings.Contains(err.Error(), "status 404") {
 		t.Fatal(err)
 	}
-	optional := remote(t, server.URL+"/later", "")
+	optional := remotePluginConfig(t, server.URL+"/later", "")
 	optional.Config.FailurePolicy = wasmv3.FailurePolicy_FAIL_OPEN
 	if f, err := c.New("other", optional); err != nil || f.Request(filtertest.New("GET", "/")) != filter.Continue {
 		t.Errorf("with FAIL_OPEN nobody passes: %v", err)
 	}
-	there.Store(true)
-	within(t, "the module is there in the end", refused.pending.Over)
-	if f, err := compilePlugin(t, c, "other", remote(t, server.URL+"/later", "late")); err != nil || greeting(f) != "late" {
+	available.Store(true)
+	eventually(t, "the module is there in the end", fetchErr.pending.IsDone)
+	if f, err := compilePlugin(t, c, "other", remotePluginConfig(t, server.URL+"/later", "late")); err != nil || greetingHeader(f) != "late" {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {
@@ -172,10 +172,10 @@ func TestPullPolicy(t *testing.T) {
 		{"oci://" + host + "/a:1", "", false}, {"oci://" + host + "/a:latest", "", true},
 		{"oci://" + host + "/a:latest", "IfNotPresent", false},
 	} {
-		load := func(version string) *loading {
-			return h.load("p", fetch.Source{URL: c.url}, nil, &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
+		load := func(version string) *moduleLoad {
+			return h.loadModule("p", fetch.Source{URL: c.url}, nil, &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
 				KeyValues: map[string]string{
-					forAgent + "WASM_IMAGE_PULL_POLICY": c.policy, forAgent + "WASM_PLUGIN_RESOURCE_VERSION": version,
+					agentEnvPrefix + "WASM_IMAGE_PULL_POLICY": c.policy, agentEnvPrefix + "WASM_PLUGIN_RESOURCE_VERSION": version,
 				},
 			}})
 		}
@@ -188,9 +188,9 @@ func TestPullPolicy(t *testing.T) {
 func TestLogOmitsCredentials(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	host, log := server.Listener.Addr().String(), &text{}
+	host, log := server.Listener.Addr().String(), &logBuffer{}
 	c := HTTP(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
-	_, _ = compilePlugin(t, c, "wasm", remote(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
+	_, _ = compilePlugin(t, c, "wasm", remotePluginConfig(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
 	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {
 		t.Errorf("the log has credentials or lacks the URL: %s", got)
 	}

@@ -23,49 +23,49 @@ import (
 // plugin is a module with its configuration, and the instances that run it. Envoy has one for each worker thread; here there is one, and another is added when all
 // are busy, up to as many as there are processors.
 type plugin struct {
-	h                *host
-	module           *module
-	name, root, vm   string
-	config, vmConfig []byte
-	environment      map[string]string
-	log              *slog.Logger
+	host               *host
+	module             *module
+	name, rootID, vmID string
+	config, vmConfig   []byte
+	environment        map[string]string
+	log                *slog.Logger
 
-	instances     atomic.Pointer[[]*instance]
-	mu            sync.Mutex // held while instances are added or taken away
-	growing       atomic.Bool
-	over          chan struct{} // closed when the plugin is not used any more
-	failure       error         // why the last instance failed to start, at failedAt; guarded by mu
-	failedAt      time.Time
-	stopIteration bool          // allow_on_headers_stop_iteration
-	logged        atomic.Int64  // when the last mistake was, in seconds
-	tokens        atomic.Uint32 // of calls
-	underway      atomic.Int32  // calls
-	turn          atomic.Uint32 // spreads those who wait over the instances
+	instances          atomic.Pointer[[]*instance]
+	mu                 sync.Mutex // held while instances are added or taken away
+	growing            atomic.Bool
+	closed             chan struct{} // closed when the plugin is not used any more
+	startErr           error         // why the last instance failed to start, at failedAt; guarded by mu
+	failedAt           time.Time
+	allowStopIteration bool          // allow_on_headers_stop_iteration
+	lastErrorLog       atomic.Int64  // when the last mistake was, in seconds
+	lastCallToken      atomic.Uint32 // of calls
+	callsInFlight      atomic.Int32  // calls
+	nextInstance       atomic.Uint32 // spreads those who wait over the instances
 }
 
 // newPlugin starts the first instance, which shows whether the plugin takes its configuration.
 func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
-	p := &plugin{h: h, module: m, name: name, root: c.GetRootId(), vm: c.GetVmConfig().GetVmId(), over: make(chan struct{}), log: h.Log.With("plugin", name)}
-	p.stopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
+	p := &plugin{host: h, module: m, name: name, rootID: c.GetRootId(), vmID: c.GetVmConfig().GetVmId(), closed: make(chan struct{}), log: h.Log.With("plugin", name)}
+	p.allowStopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
 	var err error
-	if p.config, err = configuration(c.GetConfiguration()); err != nil {
+	if p.config, err = configBytes(c.GetConfiguration()); err != nil {
 		return nil, err
 	}
-	if p.vmConfig, err = configuration(c.GetVmConfig().GetConfiguration()); err != nil {
+	if p.vmConfig, err = configBytes(c.GetVmConfig().GetConfiguration()); err != nil {
 		return nil, err
 	}
 	p.environment = map[string]string{}
 	for key, value := range c.GetVmConfig().GetEnvironmentVariables().GetKeyValues() {
-		if !strings.HasPrefix(key, forAgent) {
+		if !strings.HasPrefix(key, agentEnvPrefix) {
 			p.environment[key] = value
 		}
 	}
 	p.instances.Store(&[]*instance{})
-	return p, p.add()
+	return p, p.addInstance()
 }
 
 // configuration is what a plugin reads: text and bytes as they are, a struct as JSON, the bytes of any other message.
-func configuration(a *anypb.Any) ([]byte, error) {
+func configBytes(a *anypb.Any) ([]byte, error) {
 	if a == nil {
 		return nil, nil
 	}
@@ -86,7 +86,7 @@ func configuration(a *anypb.Any) ([]byte, error) {
 
 func (p *plugin) moduleConfig() wazero.ModuleConfig {
 	c := wazero.NewModuleConfig().WithName("").WithStartFunctions().WithSysWalltime().WithSysNanotime().
-		WithStdout(&lines{p.log, slog.LevelInfo}).WithStderr(&lines{p.log, slog.LevelError})
+		WithStdout(&logWriter{p.log, slog.LevelInfo}).WithStderr(&logWriter{p.log, slog.LevelError})
 	for key, value := range p.environment {
 		c = c.WithEnv(key, value)
 	}
@@ -94,12 +94,12 @@ func (p *plugin) moduleConfig() wazero.ModuleConfig {
 }
 
 // lines logs what a plugin prints.
-type lines struct {
+type logWriter struct {
 	log   *slog.Logger
 	level slog.Level
 }
 
-func (l *lines) Write(b []byte) (int, error) {
+func (l *logWriter) Write(b []byte) (int, error) {
 	if text := strings.TrimRight(string(b), "\n"); text != "" {
 		l.log.Log(nil, l.level, "wasm log: "+text) //nolint:staticcheck // no handler of ours asks for it
 	}
@@ -107,33 +107,33 @@ func (l *lines) Write(b []byte) (int, error) {
 }
 
 // enter returns an instance that is free, with the caller inside.
-func (p *plugin) enter() (*instance, error) {
+func (p *plugin) acquireInstance() (*instance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
-		if !in.broken.Load() && in.gate.try() {
+		if !in.broken.Load() && in.mu.tryLock() {
 			return in, nil
 		}
 	}
 	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) &&
-		p.h.memory.canSpare(all[0].footprint) && p.growing.CompareAndSwap(false, true) {
+		p.host.memory.canSpare(all[0].footprint) && p.growing.CompareAndSwap(false, true) {
 		go func() {
 			defer p.growing.Store(false)
-			if err := p.add(); err != nil {
-				p.mistake(err)
+			if err := p.addInstance(); err != nil {
+				p.reportError(err)
 			}
 		}()
 	}
 	for _, in := range all {
-		if in.enter() {
+		if in.lockUnlessBusy() {
 			return in, nil
 		}
 	}
 	for {
-		in, err := p.healthy()
+		in, err := p.healthyInstance()
 		if err != nil {
 			return nil, err
 		}
-		if in.back() { // each call ends by itself
+		if in.lockIfHealthy() { // each call ends by itself
 			return in, nil
 		}
 	}
@@ -141,7 +141,7 @@ func (p *plugin) enter() (*instance, error) {
 
 // healthy returns a working instance, even if it is busy. It starts a new one
 // only if all are broken.
-func (p *plugin) healthy() (*instance, error) {
+func (p *plugin) healthyInstance() (*instance, error) {
 	// The lock is held while another instance starts, which can take seconds.
 	if in := p.anyHealthy(); in != nil {
 		return in, nil
@@ -151,11 +151,11 @@ func (p *plugin) healthy() (*instance, error) {
 	if in := p.anyHealthy(); in != nil {
 		return in, nil
 	}
-	return p.addLocked()
+	return p.addInstanceLocked()
 }
 
 func (p *plugin) anyHealthy() *instance {
-	all, first := *p.instances.Load(), int(p.turn.Add(1))
+	all, first := *p.instances.Load(), int(p.nextInstance.Add(1))
 	for i := range all {
 		if in := all[(first+i)%len(all)]; !in.broken.Load() {
 			return in
@@ -165,25 +165,25 @@ func (p *plugin) anyHealthy() *instance {
 }
 
 // add starts another instance, and forgets those that are broken: the requests that they have know them.
-func (p *plugin) add() error {
+func (p *plugin) addInstance() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	_, err := p.addLocked()
+	_, err := p.addInstanceLocked()
 	return err
 }
 
-func (p *plugin) addLocked() (*instance, error) {
+func (p *plugin) addInstanceLocked() (*instance, error) {
 	select {
-	case <-p.over:
+	case <-p.closed:
 		return nil, errors.New("the Wasm plugin was removed from the configuration")
 	default:
 	}
 	// Starting may take seconds, so queued requests share the result of a failure.
-	if p.failure != nil && time.Since(p.failedAt) < time.Second {
-		return nil, p.failure
+	if p.startErr != nil && time.Since(p.failedAt) < time.Second {
+		return nil, p.startErr
 	}
 	in, err := newInstance(p)
-	if p.failure, p.failedAt = err, time.Now(); err != nil {
+	if p.startErr, p.failedAt = err, time.Now(); err != nil {
 		return nil, err
 	}
 	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()), func(in *instance) bool { return in.broken.Load() })
@@ -193,8 +193,8 @@ func (p *plugin) addLocked() (*instance, error) {
 }
 
 // end is called when nothing uses the plugin any more.
-func (p *plugin) end() {
-	close(p.over)
+func (p *plugin) shutDown() {
+	close(p.closed)
 	go func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -205,26 +205,26 @@ func (p *plugin) end() {
 }
 
 // mistake logs what a plugin did wrong, at most once a second.
-func (p *plugin) mistake(err error) {
-	p.h.Stats.Counter("wasm.failed").Inc()
+func (p *plugin) reportError(err error) {
+	p.host.Stats.Counter("wasm.failed").Inc()
 	now := time.Now().Unix()
-	if last := p.logged.Load(); last != now && p.logged.CompareAndSwap(last, now) {
+	if last := p.lastErrorLog.Load(); last != now && p.lastErrorLog.CompareAndSwap(last, now) {
 		p.log.Error("Wasm plugin failed while handling a request", "err", err)
 	}
 }
 
 // unimplemented notes that the plugin has called something that is not here.
-func (p *plugin) unimplemented(function string) {
-	if _, known := p.module.missed.LoadOrStore(function, true); !known {
+func (p *plugin) recordUnimplemented(function string) {
+	if _, known := p.module.unimplemented.LoadOrStore(function, true); !known {
 		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
-		p.module.misses.Add(1)
-		p.h.changed()
+		p.module.unimplementedCount.Add(1)
+		p.host.notifyChange()
 	}
 }
 
 // notes are what the plugin has asked for in vain.
 func (m *module) notes() (out []string) {
-	m.missed.Range(func(key, _ any) bool {
+	m.unimplemented.Range(func(key, _ any) bool {
 		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))
 		return true
 	})

@@ -29,7 +29,7 @@ import (
 )
 
 // file is a plugin whose module is a file of testdata.
-func file(t testing.TB, name, config string) *httpv3.Wasm {
+func filePluginConfig(t testing.TB, name, config string) *httpv3.Wasm {
 	t.Helper()
 	packed, err := anypb.New(wrapperspb.String(config))
 	if err != nil {
@@ -41,27 +41,31 @@ func file(t testing.TB, name, config string) *httpv3.Wasm {
 }
 
 // text collects a log.
-type text struct {
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (w *text) Write(p []byte) (int, error) { w.mu.Lock(); defer w.mu.Unlock(); return w.b.Write(p) }
-func (w *text) String() string              { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
+func (w *logBuffer) Write(p []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.b.Write(p)
+}
+func (w *logBuffer) String() string { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
 
 // compiled waits until a plugin is there, or is known not to come.
 func compilePlugin(t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message) (filter.HTTP, error) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
-		var waits *waitError
-		if a, ok := f.(*absent); ok && a.pending != nil {
-			waits = &waitError{pending: a.pending}
+		var waitErr *waitError
+		if a, ok := f.(*skippedPlugin); ok && a.pending != nil {
+			waitErr = &waitError{pending: a.pending}
 		}
-		if waits == nil && !errors.As(err, &waits) || !waits.pending.Holds {
+		if waitErr == nil && !errors.As(err, &waitErr) || !waitErr.pending.BlocksPush {
 			return f, err
 		}
-		for !waits.pending.Over() {
+		for !waitErr.pending.IsDone() {
 			if time.Now().After(end) {
 				t.Fatal("it takes too long")
 			}
@@ -70,16 +74,16 @@ func compilePlugin(t testing.TB, c filter.Compiler[filter.HTTP], name string, co
 	}
 }
 
-func start(t testing.TB, config string) (*httpFilter, *text) {
+func startPlugin(t testing.TB, config string) (*httpFilter, *logBuffer) {
 	t.Helper()
-	return startWithin(t, config, nil)
+	return startPluginWithLimit(t, config, nil)
 }
 
 // startWithin is like start, but sets the proxy's memory limit.
-func startWithin(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *text) {
+func startPluginWithLimit(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *logBuffer) {
 	t.Helper()
-	log := &text{}
-	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)), MemoryLimit: memoryLimit}), "wasm", file(t, "plugin.wasm", config))
+	log := &logBuffer{}
+	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)), MemoryLimit: memoryLimit}), "wasm", filePluginConfig(t, "plugin.wasm", config))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,8 +91,8 @@ func startWithin(t testing.TB, config string, memoryLimit func() int64) (*httpFi
 }
 
 // What a plugin does with a request's head, by the header x-do; see testdata/rust.
-func TestRequest(t *testing.T) {
-	f, log := start(t, "hello")
+func TestRequestHeaderActions(t *testing.T) {
+	f, log := startPlugin(t, "hello")
 	for do, want := range map[string]string{
 		"greet": "x-greeting: hello", "add": "x-a: 1|x-a: added", "replace": "x-a: replaced", "remove": "", "pairs": "x-number: one", "missing": "x-a: 1|x-there: false",
 		"property:request.method": "x-property: GET", "property:request.headers.x-a": "x-property: 1", "property:source.port": "x-property: 4321",
@@ -129,25 +133,25 @@ func TestRequest(t *testing.T) {
 }
 
 // read is what comes out of a source.
-func read(t *testing.T, s filter.Source) string {
+func readBodyOrError(t *testing.T, s filter.BodySource) string {
 	t.Helper()
 	b := new(bytes.Buffer)
-	if _, err := b.ReadFrom(struct{ filter.Source }{s}); err != nil {
+	if _, err := b.ReadFrom(struct{ filter.BodySource }{s}); err != nil {
 		return err.Error()
 	}
 	return b.String()
 }
 
 // Plugins hold bodies back, change them, and answer while one is on its way.
-func TestBodies(t *testing.T) {
-	f, _ := start(t, "")
+func TestPluginModifiesBodies(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	for do, want := range map[string]string{"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response"} {
 		x := filtertest.New("POST", "/", "x-do: "+do)
-		filtertest.LifeOf(x).Body = []byte("hello")
+		filtertest.CallbacksOf(x).Body = []byte("hello")
 		if f.Request(x) != filter.Continue {
 			t.Fatal("the request does not go on")
 		}
-		if got := read(t, filtertest.LifeOf(x).Given); got != want {
+		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
 	}
@@ -156,44 +160,44 @@ func TestBodies(t *testing.T) {
 		f.Request(x)
 		x.Response = &message.Head{Status: 200}
 		x.Response.Fields.Set(header.ContentLength, "5")
-		filtertest.LifeOf(x).Body = []byte("hello")
+		filtertest.CallbacksOf(x).Body = []byte("hello")
 		f.Response(x)
-		if got := read(t, filtertest.LifeOf(x).Given); got != want || x.Response.Fields.Has(header.ContentLength) {
+		if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != want || x.Response.Fields.Has(header.ContentLength) {
 			t.Errorf("%q: %q, want %q", do, got, want)
 		}
 	}
 }
 
 // Properties tell of the request and of the answer's head, while the plugin looks at that, and at its body.
-func TestPropertiesOfAnAnswer(t *testing.T) {
-	f, _ := start(t, "")
+func TestResponseProperties(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-a: 1")
 	f.Request(x)
 	x.Response = &message.Head{Status: 404}
-	filtertest.LifeOf(x).Body = []byte("hello")
+	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
-	s := x.Local(f).(*stream)
-	for _, s.here = range []bool{true, false} {
-		s.in.current = s
-		code, _ := s.in.property([]string{"response", "code"})
-		if a, _ := s.in.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
-			t.Errorf("at its head %v: x-a %q, code %v", s.here, a, code)
+	s := x.Local(f).(*streamContext)
+	for _, s.ownsExchange = range []bool{true, false} {
+		s.instance.currentStream = s
+		code, _ := s.instance.property([]string{"response", "code"})
+		if a, _ := s.instance.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
+			t.Errorf("at its head %v: x-a %q, code %v", s.ownsExchange, a, code)
 		}
 	}
 }
 
 // A plugin may add trailers where a body ends.
-func TestAddedTrailer(t *testing.T) {
-	f, _ := start(t, "")
+func TestPluginAddsTrailer(t *testing.T) {
+	f, _ := startPlugin(t, "")
 	x := filtertest.New("GET", "/", "x-do: trailer")
 	f.Request(x)
 	x.Response = &message.Head{Status: 200}
-	filtertest.LifeOf(x).Body = []byte("hello")
+	filtertest.CallbacksOf(x).Body = []byte("hello")
 	f.Response(x)
-	if got := read(t, filtertest.LifeOf(x).Given); got != "hello" {
+	if got := readBodyOrError(t, filtertest.CallbacksOf(x).BodySource); got != "hello" {
 		t.Errorf("%q", got)
 	}
-	trailers := filtertest.LifeOf(x).Given.Trailer()
+	trailers := filtertest.CallbacksOf(x).BodySource.Trailer()
 	if trailers == nil {
 		t.Fatal("there are none")
 	}
@@ -203,9 +207,9 @@ func TestAddedTrailer(t *testing.T) {
 }
 
 // A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
-func TestTrouble(t *testing.T) {
+func TestPluginFailureIsIsolated(t *testing.T) {
 	// Growing to the default limit takes most of a minute under the race detector.
-	f, log := startWithin(t, "", mebibytes(256))
+	f, log := startPluginWithLimit(t, "", mebibytes(256))
 	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit"} {
 		other := filtertest.New("GET", "/", "x-do: response")
 		f.Request(other)
@@ -225,9 +229,9 @@ func TestTrouble(t *testing.T) {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("%s: %s", do, log)
 		}
-		f.plugin.logged.Store(0)
+		f.plugin.lastErrorLog.Store(0)
 	}
-	f.open = true
+	f.failOpen = true
 	x := filtertest.New("GET", "/", "x-do: panic")
 	if f.Request(x) != filter.Continue {
 		t.Error("with FAIL_OPEN it does not go on")
@@ -237,20 +241,20 @@ func TestTrouble(t *testing.T) {
 	f.Finish(x)
 }
 
-func TestRefusedConfiguration(t *testing.T) {
-	_, err := compilePlugin(t, HTTP(Options{}), "wasm", file(t, "plugin.wasm", "refuse"))
+func TestInvalidPluginIsRejected(t *testing.T) {
+	_, err := compilePlugin(t, HTTP(Options{}), "wasm", filePluginConfig(t, "plugin.wasm", "refuse"))
 	if err == nil || !strings.Contains(err.Error(), "rejected its configuration") {
 		t.Error(err)
 	}
-	_, err = compilePlugin(t, HTTP(Options{}), "wasm", file(t, "rust/src/lib.rs", ""))
+	_, err = compilePlugin(t, HTTP(Options{}), "wasm", filePluginConfig(t, "rust/src/lib.rs", ""))
 	if err == nil || !strings.Contains(err.Error(), "not a WebAssembly") {
 		t.Error(err)
 	}
 }
 
 // A plugin's timer runs until nobody uses the plugin any more.
-func TestTicks(t *testing.T) {
-	f, _ := start(t, "tick")
+func TestTickCallbackRuns(t *testing.T) {
+	f, _ := startPlugin(t, "tick")
 	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
 		x := filtertest.New("GET", "/", "x-do: ticks")
 		f.Request(x)
@@ -266,14 +270,14 @@ func TestTicks(t *testing.T) {
 // What a plugin in Rust costs that reads one header of a request and adds another.
 func BenchmarkPlugin(b *testing.B) {
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint's young heap is collected as rarely
-	f, _ := start(b, "")
+	f, _ := startPlugin(b, "")
 	x := filtertest.New("GET", "/", "x-do: add", "x-a: 1")
 	b.ReportAllocs()
 	for b.Loop() {
 		x.Request.Fields.DelName("x-a")
 		f.Request(x)
 		f.Finish(x)
-		filtertest.LifeOf(x).End()
+		filtertest.CallbacksOf(x).End()
 	}
 }
 
@@ -288,11 +292,11 @@ func FuzzPairs(f *testing.F) {
 	}
 	f.Add(writePairs([][2]string{{"a", "b"}, {"", ""}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		list, ok := readPairs(b)
+		list, ok := decodePairs(b)
 		if !ok {
 			return
 		}
-		again, ok := readPairs(writePairs(list))
+		again, ok := decodePairs(writePairs(list))
 		if !ok || !slices.Equal(list, again) {
 			t.Errorf("%q became %q", list, again)
 		}

@@ -9,93 +9,93 @@ import (
 )
 
 // state begins the names of what plugins set, in the filter state.
-const state = "wasm."
+const filterStatePrefix = "wasm."
 
 // maxState is how much a plugin may set for one request, in bytes, each time counted with entry more.
-const maxState = 64 << 10
+const maxPropertyBytes = 64 << 10
 
-func getProperty(in *instance, a []uint64) result {
-	path := in.bytes(a[0], a[1])
+func getProperty(in *instance, a []uint64) abiStatus {
+	path := in.readBytes(a[0], a[1])
 	value, ok := in.property(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
 	if !ok {
 		return statusNotFound
 	}
-	return give(in, value, a[2], a[3])
+	return copyToPlugin(in, value, a[2], a[3])
 }
 
 func (in *instance) property(path []string) ([]byte, bool) {
 	switch path[0] {
 	case "plugin_name":
-		return []byte(in.p.name), true
+		return []byte(in.plugin.name), true
 	case "plugin_root_id":
-		return []byte(in.p.root), true
+		return []byte(in.plugin.rootID), true
 	case "plugin_vm_id":
-		return []byte(in.p.vm), true
+		return []byte(in.plugin.vmID), true
 	case "listener_direction":
 		return binary.LittleEndian.AppendUint64(nil, 1), true // INBOUND
 	}
 	if slices.Equal(path, []string{"xds", "listener_direction"}) {
 		return in.property(path[1:])
 	}
-	s := in.current
+	s := in.currentStream
 	if s == nil {
 		if len(path) > 1 && path[0] == "xds" {
 			path = path[1:]
 		}
-		if path[0] == "node" && in.p.h.CEL != nil {
-			return in.p.h.CEL.Raw(nil, path...)
+		if path[0] == "node" && in.plugin.host.CEL != nil {
+			return in.plugin.host.CEL.Raw(nil, path...)
 		}
 		return nil, false
 	}
-	if v, ok := s.state[path[0]]; ok {
+	if v, ok := s.properties[path[0]]; ok {
 		return []byte(v), true
 	}
-	r := s.seen
-	if s.here {
+	r := s.recordSnapshot
+	if s.ownsExchange {
 		r = s.record()
-		if v, ok := s.x.FilterState(state + path[0]); ok {
+		if v, ok := s.x.FilterState(filterStatePrefix + path[0]); ok {
 			return []byte(v), true
 		}
 	}
-	if r == nil || in.p.h.CEL == nil {
+	if r == nil || in.plugin.host.CEL == nil {
 		return nil, false
 	}
 	wantsCluster := slices.Equal(path, []string{"xds", "cluster_name"})
 	switch path[0] {
 	case "connection_id":
-		return in.p.h.CEL.Raw(r, "connection", "id")
+		return in.plugin.host.CEL.Raw(r, "connection", "id")
 	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata", "listener_metadata": // as attributes they are under xds
 		path = append([]string{"xds"}, path...)
 		fallthrough
 	case "xds":
-		if s.here && !s.logging && s.sides[response].head == nil {
+		if s.ownsExchange && !s.logging && s.messages[dirResponse].head == nil {
 			// Routing fills in the record, except for the cluster.
 			if _, cluster := s.x.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
 			}
 		}
 	}
-	return in.p.h.CEL.Raw(r, path...)
+	return in.plugin.host.CEL.Raw(r, path...)
 }
 
-func setProperty(in *instance, a []uint64) result {
-	path := in.bytes(a[0], a[1])
-	value := in.bytes(a[2], a[3])
-	s := in.current
+func setProperty(in *instance, a []uint64) abiStatus {
+	path := in.readBytes(a[0], a[1])
+	value := in.readBytes(a[2], a[3])
+	s := in.currentStream
 	if s == nil {
 		return statusNotFound
 	}
 	name := strings.TrimSuffix(string(path), "\x00")
-	if s.kept += len(name) + len(value) + entry; s.kept > maxState {
-		s.kept -= len(name) + len(value) + entry
-		return in.exceeded("properties")
+	if s.propertyBytes += len(name) + len(value) + entryOverhead; s.propertyBytes > maxPropertyBytes {
+		s.propertyBytes -= len(name) + len(value) + entryOverhead
+		return in.failOnLimit("properties")
 	}
-	if s.state == nil {
-		s.state = map[string]string{}
+	if s.properties == nil {
+		s.properties = map[string]string{}
 	}
-	s.state[name] = string(value)
-	if s.here && !s.logging {
-		s.x.State.Set(state+name, string(value), filter.NotShared)
+	s.properties[name] = string(value)
+	if s.ownsExchange && !s.logging {
+		s.x.State.Set(filterStatePrefix+name, string(value), filter.NotShared)
 	}
 	return statusOK
 }

@@ -21,50 +21,50 @@ import (
 
 // forAgent begins the names of variables in a plugin's environment that istiod writes for Istio's agent, which fetches the plugin's image. Here the waypoint
 // does. No plugin sees them.
-const forAgent = "ISTIO_META_"
+const agentEnvPrefix = "ISTIO_META_"
 
 // pullSecret is the one that has the credentials of the image's registry, in clear.
-const pullSecret = forAgent + "WASM_IMAGE_PULL_SECRET"
+const pullSecretEnv = agentEnvPrefix + "WASM_IMAGE_PULL_SECRET"
 
 // Secrets keeps the pull secrets of plugins' images, so that the configuration, which people can look at, has only their names. The zero value is ready for use, from any
 // goroutine.
 type Secrets struct {
-	mu    sync.Mutex
-	key   []byte
-	known map[string]string
+	mu      sync.Mutex
+	hmacKey []byte
+	byName  map[string]string
 }
 
 // hide keeps a secret and returns its name, which is the same for the same secret and tells nothing of it.
-func (s *Secrets) hide(secret string) string {
+func (s *Secrets) store(secret string) string {
 	if secret == "" {
 		return ""
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.known == nil {
-		s.key, s.known = make([]byte, 32), map[string]string{}
-		_, _ = rand.Read(s.key) // never fails
+	if s.byName == nil {
+		s.hmacKey, s.byName = make([]byte, 32), map[string]string{}
+		_, _ = rand.Read(s.hmacKey) // never fails
 	}
-	h := hmac.New(sha256.New, s.key)
+	h := hmac.New(sha256.New, s.hmacKey)
 	h.Write([]byte(secret))
 	name := "hidden:" + hex.EncodeToString(h.Sum(nil)[:8])
-	s.known[name] = secret
+	s.byName[name] = secret
 	return name
 }
 
 // find returns the secret of that name; empty: there is none.
-func (s *Secrets) find(name string) string {
+func (s *Secrets) lookup(name string) string {
 	if s == nil {
 		return ""
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.known[name]
+	return s.byName[name]
 }
 
 // Hide returns an extension (TypedExtensionConfig, serialised) with names in the place of secrets.
-func (s *Secrets) Hide(extension []byte) []byte {
-	if !bytes.Contains(extension, []byte(pullSecret)) {
+func (s *Secrets) Redact(extension []byte) []byte {
+	if !bytes.Contains(extension, []byte(pullSecretEnv)) {
 		return extension
 	}
 	c := &corev3.TypedExtensionConfig{}
@@ -76,8 +76,8 @@ func (s *Secrets) Hide(extension []byte) []byte {
 		return extension // likewise
 	}
 	hide := func(env map[string]string) {
-		if secret, ok := env[pullSecret]; ok {
-			env[pullSecret] = s.hide(secret)
+		if secret, ok := env[pullSecretEnv]; ok {
+			env[pullSecretEnv] = s.store(secret)
 		}
 	}
 	switch p := plugin.(type) {
@@ -86,9 +86,9 @@ func (s *Secrets) Hide(extension []byte) []byte {
 	case *networkv3.Wasm:
 		hide(p.GetConfig().GetVmConfig().GetEnvironmentVariables().GetKeyValues())
 	case *udpav1.TypedStruct:
-		s.hideIn(p.GetValue())
+		s.redactStruct(p.GetValue())
 	case *xdsv3.TypedStruct:
-		s.hideIn(p.GetValue())
+		s.redactStruct(p.GetValue())
 	}
 	if c.TypedConfig, err = anypb.New(plugin); err != nil {
 		return nil // rather nothing than a secret
@@ -101,11 +101,11 @@ func (s *Secrets) Hide(extension []byte) []byte {
 }
 
 // hideIn does the same where the configuration is JSON, in which names may be spelled in two ways.
-func (s *Secrets) hideIn(c *structpb.Struct) {
+func (s *Secrets) redactStruct(c *structpb.Struct) {
 	for name, v := range c.GetFields() {
-		if name == pullSecret {
-			c.Fields[name] = structpb.NewStringValue(s.hide(v.GetStringValue()))
+		if name == pullSecretEnv {
+			c.Fields[name] = structpb.NewStringValue(s.store(v.GetStringValue()))
 		}
-		s.hideIn(v.GetStructValue())
+		s.redactStruct(v.GetStructValue())
 	}
 }

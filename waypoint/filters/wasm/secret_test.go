@@ -18,7 +18,7 @@ import (
 )
 
 // The pull secret goes, in each form in which a plugin comes, and all else stays. Whoever has its name finds it.
-func TestHide(t *testing.T) {
+func TestRedactRemovesPullSecret(t *testing.T) {
 	secrets := &Secrets{}
 	plugin := func(env map[string]string) *wasmv3.PluginConfig {
 		return &wasmv3.PluginConfig{Name: "p", Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
@@ -46,25 +46,25 @@ func TestHide(t *testing.T) {
 			}
 			return b
 		}
-		got := secrets.Hide(extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame", "LEVEL": "info"}))
-		want := extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.hide("open sesame"), "LEVEL": "info"})
+		got := secrets.Redact(extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame", "LEVEL": "info"}))
+		want := extension(map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": secrets.store("open sesame"), "LEVEL": "info"})
 		a, b := &corev3.TypedExtensionConfig{}, &corev3.TypedExtensionConfig{}
-		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !same(t, a, b) {
+		if proto.Unmarshal(got, a) != nil || proto.Unmarshal(want, b) != nil || !equalExtensions(t, a, b) {
 			t.Errorf("%s: %v, want %v", name, a, b)
 		}
-		if strings.Contains(string(got), "sesame") || secrets.find(secrets.hide("open sesame")) != "open sesame" {
+		if strings.Contains(string(got), "sesame") || secrets.lookup(secrets.store("open sesame")) != "open sesame" {
 			t.Errorf("%s: the secret is there", name)
 		}
-		if plain := extension(map[string]string{"LEVEL": "info"}); &secrets.Hide(plain)[0] != &plain[0] {
+		if plain := extension(map[string]string{"LEVEL": "info"}); &secrets.Redact(plain)[0] != &plain[0] {
 			t.Errorf("%s: an extension without secrets was encoded anew", name)
 		}
 	}
-	if broken := []byte("\xff " + pullSecret); string(secrets.Hide(broken)) != string(broken) {
+	if broken := []byte("\xff " + pullSecretEnv); string(secrets.Redact(broken)) != string(broken) {
 		t.Error("what is no extension was changed")
 	}
 }
 
-func same(t *testing.T, a, b *corev3.TypedExtensionConfig) bool {
+func equalExtensions(t *testing.T, a, b *corev3.TypedExtensionConfig) bool {
 	t.Helper()
 	x, errA := a.GetTypedConfig().UnmarshalNew()
 	y, errB := b.GetTypedConfig().UnmarshalNew()

@@ -13,17 +13,17 @@ import (
 // quickStart is how long the config compiler waits for a plugin to start. Most
 // start within milliseconds, and take effect with the push that configures them.
 // For a slower one, only its own filter chains wait.
-const quickStart = 250 * time.Millisecond
+const quickStartTimeout = 250 * time.Millisecond
 
 // A startup creates a filter in the background. Filters keep their startup
 // alive, so a plugin starts once for as long as its configuration is in use.
 type startup struct {
-	outcome atomic.Pointer[outcome] // nil until the first attempt ends
-	awaited atomic.Bool             // a chain has been compiled without a filter
-	first   chan struct{}           // closed when outcome is set
+	result    atomic.Pointer[startupResult] // nil until the first attempt ends
+	awaited   atomic.Bool                   // a chain has been compiled without a filter
+	firstDone chan struct{}                 // closed when outcome is set
 }
 
-type outcome struct {
+type startupResult struct {
 	filter filter.HTTP
 	err    error
 }
@@ -37,33 +37,33 @@ type startupKey struct {
 
 // start returns the filter that create makes for key, or a *waitError if it is
 // not available. The filter must hold on to the startup that create is given.
-func (h *host) start(key startupKey, name string, create func(*startup) (filter.HTTP, error)) (filter.HTTP, error) {
+func (h *host) startFilter(key startupKey, name string, create func(*startup) (filter.HTTP, error)) (filter.HTTP, error) {
 	var launch bool
-	s, _ := h.startups.Get(key, func() (*startup, error) {
+	s, _ := h.startups.GetOrCreate(key, func() (*startup, error) {
 		launch = true
-		return &startup{first: make(chan struct{})}, nil
+		return &startup{firstDone: make(chan struct{})}, nil
 	})
 	// Waiting for each of several slow plugins would add up.
-	wait := launch && h.starting.Add(1) == 1
+	wait := launch && h.startingCount.Add(1) == 1
 	if launch {
-		go h.keepStarting(s, create)
+		go h.startWithRetry(s, create)
 	}
 	if h.Offline {
-		<-s.first
+		<-s.firstDone
 	} else if wait {
 		select {
-		case <-s.first:
-		case <-time.After(quickStart):
+		case <-s.firstDone:
+		case <-time.After(quickStartTimeout):
 		}
 	}
-	if s.outcome.Load() == nil {
+	if s.result.Load() == nil {
 		s.awaited.Store(true)
 	}
-	got := s.outcome.Load()
-	pending := &filter.Pending{What: "the module of plugin " + name, Over: func() bool { return s.outcome.Load() != got }}
+	got := s.result.Load()
+	pending := &filter.Pending{Description: "the module of plugin " + name, IsDone: func() bool { return s.result.Load() != got }}
 	switch {
 	case got == nil:
-		pending.Holds = true
+		pending.BlocksPush = true
 		return nil, &waitError{errors.New("the plugin is still starting"), pending}
 	case got.err != nil:
 		return nil, &waitError{got.err, pending}
@@ -73,29 +73,29 @@ func (h *host) start(key startupKey, name string, create func(*startup) (filter.
 
 // keepStarting calls create. If memory is short, it tries again for as long as
 // the plugin is configured, because a previous version may still hold memory.
-func (h *host) keepStarting(s *startup, create func(*startup) (filter.HTTP, error)) {
+func (h *host) startWithRetry(s *startup, create func(*startup) (filter.HTTP, error)) {
 	target := weak.Make(s)
-	for pause := h.pause / 10; s != nil && h.attempt(s, create); pause = min(2*pause, lastPause) {
+	for pause := h.retryDelay / 10; s != nil && h.attemptStart(s, create); pause = min(2*pause, maxRetryDelay) {
 		time.Sleep(pause)
-		reclaim()
+		reclaimUnused()
 		s = target.Value()
 	}
 }
 
 // attempt publishes the result of create, and reports whether to try again.
-func (h *host) attempt(s *startup, create func(*startup) (filter.HTTP, error)) (again bool) {
-	got := &outcome{err: errors.New("the plugin exited during startup")}
+func (h *host) attemptStart(s *startup, create func(*startup) (filter.HTTP, error)) (retry bool) {
+	got := &startupResult{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
 			got.err = fmt.Errorf("the plugin panicked while starting: %v", v)
 		}
-		first := s.outcome.Swap(got) == nil
+		first := s.result.Swap(got) == nil
 		if first {
-			h.starting.Add(-1)
-			close(s.first)
+			h.startingCount.Add(-1)
+			close(s.firstDone)
 		}
-		if first && s.awaited.Load() || !first && !again {
-			h.changed()
+		if first && s.awaited.Load() || !first && !retry {
+			h.notifyChange()
 		}
 	}()
 	got.filter, got.err = create(s)

@@ -31,12 +31,12 @@ import (
 )
 
 type options struct {
-	rows, subjects, out, waypoint string
-	proxyCPUs, loadCPUs, profiles string
-	seconds, warm                 float64
-	rounds                        int
-	check, slack, list, debug     bool
-	set, report, from             string
+	rows, subjects, jsonFile, waypointBinary string
+	proxyCPUs, loadCPUs, profileDir          string
+	seconds, warmupSeconds                   float64
+	rounds                                   int
+	check, slack, list, debug                bool
+	set, reportFile, earlierRuns             string
 }
 
 func main() {
@@ -45,15 +45,15 @@ func main() {
 	flag.StringVar(&o.set, "set", bench.SetUsual, "rows to measure: short, usual or full")
 	flag.StringVar(&o.subjects, "subjects", "envoy,waypoint", "what to measure, in this order: envoy, waypoint, nethttp; ratios are to the first")
 	flag.Float64Var(&o.seconds, "seconds", 5, "length of a measurement, in seconds")
-	flag.Float64Var(&o.warm, "warm", 1, "load before a measurement, in seconds")
+	flag.Float64Var(&o.warmupSeconds, "warm", 1, "load before a measurement, in seconds")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds; medians are taken over them")
 	flag.StringVar(&o.proxyCPUs, "proxy-cpus", "1", "processors of the proxy; empty: all")
 	flag.StringVar(&o.loadCPUs, "load-cpus", "0", "processors of load and backend; empty: all")
-	flag.StringVar(&o.waypoint, "waypoint", "", "waypoint binary to measure; empty: build it from this checkout")
-	flag.StringVar(&o.out, "json", "", "file for the raw data; empty: .cache/bench/<time>.json in the project")
-	flag.StringVar(&o.profiles, "profiles", "", "directory for CPU and heap profiles of the waypoint; empty: none, as for figures to keep")
-	flag.StringVar(&o.report, "report", "", "file for the report in Markdown; empty: none")
-	flag.StringVar(&o.from, "from", "", "raw data of earlier runs on this machine, separated by commas, whose rounds count too")
+	flag.StringVar(&o.waypointBinary, "waypoint", "", "waypoint binary to measure; empty: build it from this checkout")
+	flag.StringVar(&o.jsonFile, "json", "", "file for the raw data; empty: .cache/bench/<time>.json in the project")
+	flag.StringVar(&o.profileDir, "profiles", "", "directory for CPU and heap profiles of the waypoint; empty: none, as for figures to keep")
+	flag.StringVar(&o.reportFile, "report", "", "file for the report in Markdown; empty: none")
+	flag.StringVar(&o.earlierRuns, "from", "", "raw data of earlier runs on this machine, separated by commas, whose rounds count too")
 	flag.BoolVar(&o.check, "check", false, "exit with 1 if a target of the rows is missed; rows of such a target are measured in more rounds first")
 	flag.BoolVar(&o.slack, "slack", false, "with -check: figures may be worse than their targets by a third")
 	flag.BoolVar(&o.list, "list", false, "list the rows and end")
@@ -75,10 +75,10 @@ func run(ctx context.Context, o options) error {
 	if o.list {
 		for _, r := range bench.Rows() {
 			extra := ""
-			if r.Extra {
+			if r.FullSetOnly {
 				extra = " (extra)"
 			}
-			fmt.Printf("%-22s %s%s\n", r.Name, r.What, extra)
+			fmt.Printf("%-22s %s%s\n", r.Name, r.Description, extra)
 		}
 		return nil
 	}
@@ -89,7 +89,7 @@ func run(ctx context.Context, o options) error {
 			return err
 		}
 	}
-	lab, report, err := prepare(o)
+	lab, report, err := newLabAndReport(o)
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(tmp) }() // the system cleans its temporary directory
-	root, err := proxyproc.Root(ctx)
+	root, err := proxyproc.ModuleRoot(ctx)
 	if err != nil {
 		return err
 	}
@@ -111,25 +111,25 @@ func run(ctx context.Context, o options) error {
 	}
 	report.Reference = report.Subjects[0]
 
-	if err := takeUp(report, o.from); err != nil {
+	if err := loadEarlierRuns(report, o.earlierRuns); err != nil {
 		return err
 	}
-	if report.Growth, err = growth(ctx, o.rows, root); err != nil {
+	if report.Growth, err = measureGrowth(ctx, o.rows, root); err != nil {
 		return err
 	}
-	measured := measure(ctx, lab, rows, subjects, o.rounds, report)
-	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool { return s.Name == bench.Ours }); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
+	measured := measureRounds(ctx, lab, rows, subjects, o.rounds, report)
+	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool { return s.Name == bench.SubjectWaypoint }); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
 		var left bench.Growth
-		left, measured = lab.MeasureLeaving(ctx, subjects[i])
+		left, measured = lab.MeasureRetainedMemory(ctx, subjects[i])
 		report.Growth = append(report.Growth, left)
 	}
-	report.Summarise()
+	report.Summarize()
 	// A miss may be the machine's: whoever else was busy then. The medians of more rounds tell.
-	for more := 0; o.check && measured == nil && more < moreRounds && len(report.Check(rows, o.slack)) > 0; more++ {
-		measured = measure(ctx, lab, report.Missed(rows, o.slack), subjects, 1, report)
-		report.Summarise()
+	for more := 0; o.check && measured == nil && more < maxExtraRounds && len(report.Check(rows, o.slack)) > 0; more++ {
+		measured = measureRounds(ctx, lab, report.MissedRows(rows, o.slack), subjects, 1, report)
+		report.Summarize()
 	}
-	kept := errors.Join(keep(report, o.out, root), write(report, rows, o))
+	kept := errors.Join(saveRawData(report, o.jsonFile, root), writeMarkdown(report, rows, o))
 	if err := errors.Join(measured, kept, report.Print(os.Stdout)); err != nil || !o.check {
 		return err
 	}
@@ -144,7 +144,7 @@ func run(ctx context.Context, o options) error {
 const rowGrowth = "growth"
 
 // growth measures what is in no row, since no proxy runs for it. It has all processors: later the load keeps to some.
-func growth(ctx context.Context, rows, root string) ([]bench.Growth, error) {
+func measureGrowth(ctx context.Context, rows, root string) ([]bench.Growth, error) {
 	if rows != "" && rows != rowGrowth {
 		return nil, nil
 	}
@@ -152,24 +152,24 @@ func growth(ctx context.Context, rows, root string) ([]bench.Growth, error) {
 }
 
 // prepare makes the lab, and a report without samples.
-func prepare(o options) (*bench.Lab, *bench.Report, error) {
+func newLabAndReport(o options) (*bench.Lab, *bench.Report, error) {
 	lab, err := bench.NewLab()
 	if err != nil {
 		return nil, nil, err
 	}
 	lab.Window = time.Duration(o.seconds * float64(time.Second))
-	lab.Warm = time.Duration(o.warm * float64(time.Second))
-	if lab.Profiles = o.profiles; lab.Profiles != "" {
-		if err := os.MkdirAll(lab.Profiles, 0o755); err != nil { //nolint:gosec // nothing secret
+	lab.Warmup = time.Duration(o.warmupSeconds * float64(time.Second))
+	if lab.ProfileDir = o.profileDir; lab.ProfileDir != "" {
+		if err := os.MkdirAll(lab.ProfileDir, 0o755); err != nil { //nolint:gosec // nothing secret
 			return nil, nil, err
 		}
 	}
 	report := &bench.Report{Machine: bench.ThisMachine()}
-	report.Machine.Envoy = envoy.Version
-	if lab.ProxyCPUs, err = processors(o.proxyCPUs); err != nil {
+	report.Machine.EnvoyVersion = envoy.Version
+	if lab.ProxyCPUs, err = parseCPUList(o.proxyCPUs); err != nil {
 		return nil, nil, fmt.Errorf("-proxy-cpus: %w", err)
 	}
-	own, err := processors(o.loadCPUs)
+	own, err := parseCPUList(o.loadCPUs)
 	if err != nil {
 		return nil, nil, fmt.Errorf("-load-cpus: %w", err)
 	}
@@ -178,7 +178,7 @@ func prepare(o options) (*bench.Lab, *bench.Report, error) {
 	return lab, report, nil
 }
 
-func processors(list string) ([]int, error) {
+func parseCPUList(list string) ([]int, error) {
 	if list == "" {
 		return nil, nil
 	}
@@ -204,7 +204,7 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc
 			}
 			out = append(out, proxyproc.Envoy(binary))
 		case "waypoint":
-			binary := o.waypoint
+			binary := o.waypointBinary
 			if binary == "" {
 				binary = filepath.Join(tmp, "waypoint")
 				if err := proxyproc.Build(ctx, root, "./cmd/waypoint", binary); err != nil {
@@ -227,14 +227,14 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc
 
 // measure takes the samples. Subjects take turns within a round, and rows do, so that what changes on the machine meets all of them.
 // Rows that are compared with each other follow one another.
-func measure(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int, report *bench.Report) error {
+func measureRounds(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int, report *bench.Report) error {
 	if own := report.Machine.LoadCPUs; len(own) > 0 {
-		if err := proxyproc.StayOn(own); err != nil {
+		if err := proxyproc.PinToCPUs(own); err != nil {
 			return err
 		}
 	}
 	for range rounds {
-		for _, group := range bench.Groups(rows) {
+		for _, group := range bench.GroupComparedRows(rows) {
 			for _, s := range subjects {
 				for _, row := range group {
 					if err := measureOne(ctx, lab, row, s, report); err != nil {
@@ -250,9 +250,9 @@ func measure(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []p
 func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.Subject, report *bench.Report) error {
 	round := report.Rounds(row.Name, s.Name) + 1
 	sample, err := lab.Measure(ctx, s, row)
-	var left *bench.LeftOut
+	var left *bench.SkipError
 	if errors.As(err, &left) {
-		report.LeaveOut(left)
+		report.RecordSkip(left)
 		fmt.Fprintln(os.Stderr, left)
 		return nil
 	}
@@ -264,25 +264,25 @@ func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.
 	fmt.Fprintf(os.Stderr, "%s %s, round %d: %.2f µs/request, %.0f requests/s, p99 %.3f ms, %.1f MB\n", row.Name, s.Name, round,
 		sample.CPUMicrosPerReq, sample.RequestsPerSec, sample.P99Micros/1000, float64(sample.Memory.Resident)/1e6)
 	if sample.ReadySeconds > 0 {
-		fmt.Fprintf(os.Stderr, "   ready in %.3f s (CPU %.2f s), an endpoint %.2f ms, a service %.1f ms, %.1f MB anonymous\n", sample.ReadySeconds, sample.ReadyCPU,
-			sample.EndpointMillis, sample.ServiceMillis, float64(sample.Memory.Anonymous)/1e6)
+		fmt.Fprintf(os.Stderr, "   ready in %.3f s (CPU %.2f s), an endpoint %.2f ms, a service %.1f ms, %.1f MB anonymous\n", sample.ReadySeconds, sample.ReadyCPUSeconds,
+			sample.EndpointChangeMillis, sample.ServiceAddMillis, float64(sample.Memory.Anonymous)/1e6)
 	}
 	return nil
 }
 
 // moreRounds is how many rounds rows of missed targets get in addition.
-const moreRounds = 4
+const maxExtraRounds = 4
 
 // write writes the report for people.
-func write(report *bench.Report, rows []bench.Row, o options) error {
-	if o.report == "" {
+func writeMarkdown(report *bench.Report, rows []bench.Row, o options) error {
+	if o.reportFile == "" {
 		return nil
 	}
 	command := "make bench"
 	if o.set == bench.SetFull {
 		command = "make bench-full"
 	}
-	f, err := os.Create(o.report)
+	f, err := os.Create(o.reportFile)
 	if err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func write(report *bench.Report, rows []bench.Row, o options) error {
 }
 
 // takeUp adds the measurements of runs that were kept, as rounds before those of this one.
-func takeUp(report *bench.Report, files string) error {
+func loadEarlierRuns(report *bench.Report, files string) error {
 	if files == "" {
 		return nil
 	}
@@ -312,12 +312,12 @@ func takeUp(report *bench.Report, files string) error {
 }
 
 // keep writes the raw data, also of a run that failed half-way.
-func keep(report *bench.Report, path, root string) error {
+func saveRawData(report *bench.Report, path, root string) error {
 	if len(report.Samples) == 0 {
 		return nil
 	}
 	if path == "" {
-		path = filepath.Join(root, ".cache", "bench", report.Machine.At.Format("20060102T150405Z")+".json")
+		path = filepath.Join(root, ".cache", "bench", report.Machine.StartTime.Format("20060102T150405Z")+".json")
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil { //nolint:gosec // nothing secret
 			return err
 		}

@@ -30,14 +30,14 @@ const (
 )
 
 type options struct {
-	listen, pod, certs, principal, method, protocol string
+	listen, pod, certDir, principal, method, protocol string
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.listen, "listen", "", "address of the HBONE port")
 	flag.StringVar(&o.pod, "pod", "", "address of the pod, ip:port; HBONE is spoken to port 15008")
-	flag.StringVar(&o.certs, "certs", "", "directory with cert-chain.pem, key.pem and root-cert.pem")
+	flag.StringVar(&o.certDir, "certs", "", "directory with cert-chain.pem, key.pem and root-cert.pem")
 	flag.StringVar(&o.principal, "principal", "", "the only client that is let in; empty: any")
 	flag.StringVar(&o.method, "method", http.MethodGet, "the only method that is let in")
 	flag.StringVar(&o.protocol, "protocol", protocolHTTP, "what the service's port is: http, http2 or tcp")
@@ -48,22 +48,22 @@ func main() {
 }
 
 func run(o options) error {
-	tlsConfig, err := loadTLS(o.certs)
+	tlsConfig, err := loadTLS(o.certDir)
 	if err != nil {
 		return err
 	}
-	dial, err := tunnels(o.pod, tlsConfig)
+	dial, err := newTunnelDialer(o.pod, tlsConfig)
 	if err != nil {
 		return err
 	}
-	inner := &inside{conns: make(chan net.Conn)}
+	inner := &tunnelListener{conns: make(chan net.Conn)}
 	go func() {
 		if o.protocol == protocolTCP {
 			serveTCP(inner, o.principal, dial)
 			return
 		}
 		s := &http.Server{
-			Handler: policy(o, reverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0, Protocols: protocols(o, true),
+			Handler: enforcePolicy(o, newReverseProxy(o, dial)), ConnContext: withPrincipal, ReadHeaderTimeout: 0, Protocols: protocols(o, true),
 		}
 		log.Fatal(s.Serve(inner))
 	}()
@@ -106,10 +106,10 @@ func loadTLS(dir string) (*tls.Config, error) {
 	}, nil
 }
 
-type dialer func() (net.Conn, error)
+type dialFunc func() (net.Conn, error)
 
 // tunnels makes tunnels to the pod.
-func tunnels(pod string, config *tls.Config) (dialer, error) {
+func newTunnelDialer(pod string, config *tls.Config) (dialFunc, error) {
 	ip, _, err := net.SplitHostPort(pod)
 	if err != nil {
 		return nil, err
@@ -134,7 +134,7 @@ func tunnels(pod string, config *tls.Config) (dialer, error) {
 }
 
 // reverseProxy is one whose connections are tunnels.
-func reverseProxy(o options, dial dialer) http.Handler {
+func newReverseProxy(o options, dial dialFunc) http.Handler {
 	return &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Scheme, r.Out.URL.Host, r.Out.Host = "http", o.pod, r.In.Host
@@ -148,11 +148,11 @@ func reverseProxy(o options, dial dialer) http.Handler {
 }
 
 // serveTCP joins each tunnel with one to the pod.
-func serveTCP(inner *inside, principal string, dial dialer) {
+func serveTCP(inner *tunnelListener, principal string, dial dialFunc) {
 	for c := range inner.conns {
 		go func() {
 			defer func() { _ = c.Close() }() // it never fails
-			if principal != "" && c.(*clientConn).principal != principal {
+			if principal != "" && c.(*downstreamConn).principal != principal {
 				return
 			}
 			up, err := dial()
@@ -173,11 +173,11 @@ func serveTCP(inner *inside, principal string, dial dialer) {
 type principalKey struct{}
 
 func withPrincipal(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, principalKey{}, c.(*clientConn).principal)
+	return context.WithValue(ctx, principalKey{}, c.(*downstreamConn).principal)
 }
 
 // policy lets one method of one client pass.
-func policy(o options, next http.Handler) http.Handler {
+func enforcePolicy(o options, next http.Handler) http.Handler {
 	denied := []byte("RBAC: access denied")
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == o.method && (o.principal == "" || r.Context().Value(principalKey{}) == o.principal) {

@@ -28,23 +28,23 @@ func main() {
 	}
 }
 
-func run(page, folder string) error {
-	if page == "" || folder == "" {
+func run(page, dir string) error {
+	if page == "" || dir == "" {
 		return errors.New("usage: table -page PAGE FOLDER")
 	}
-	source, err := images.Istio(context.Background(), integration.Suite)
+	source, err := images.IstioPath(context.Background(), integration.SuitePath)
 	if err != nil {
 		return err
 	}
-	tests, err := integration.Tests(source)
+	tests, err := integration.ListTests(source)
 	if err != nil {
 		return err
 	}
-	ours, err := integration.Read(folder, "gowaypoint")
+	ours, err := integration.ReadOutcomes(dir, "gowaypoint")
 	if err != nil {
 		return err
 	}
-	envoy, err := integration.Read(folder, "envoy")
+	envoy, err := integration.ReadOutcomes(dir, "envoy")
 	if err != nil {
 		return err
 	}
@@ -52,62 +52,62 @@ func run(page, folder string) error {
 	if err != nil {
 		return err
 	}
-	updated, err := put(string(text), table(tests, ours, envoy))
+	updated, err := replaceTable(string(text), renderTable(tests, ours, envoy))
 	if err != nil {
 		return fmt.Errorf("%s: %w", page, err)
 	}
 	if err := os.WriteFile(page, []byte(updated), 0o644); err != nil { //nolint:gosec // a page of the documentation
 		return err
 	}
-	return worse(tests, ours, envoy)
+	return checkNoWorseThanEnvoy(tests, ours, envoy)
 }
 
 // The markers of the table, which a reader of the page does not see.
 const (
-	begin = "<!-- make conformance writes what follows -->\n"
-	end   = "<!-- up to here -->\n"
+	beginMarker = "<!-- make conformance writes what follows -->\n"
+	endMarker   = "<!-- up to here -->\n"
 )
 
 // put replaces what is between the markers.
-func put(page, table string) (string, error) {
-	before, rest, ok := strings.Cut(page, begin)
-	_, after, ended := strings.Cut(rest, end)
+func replaceTable(page, table string) (string, error) {
+	before, rest, ok := strings.Cut(page, beginMarker)
+	_, after, ended := strings.Cut(rest, endMarker)
 	if !ok || !ended {
-		return "", fmt.Errorf("it lacks one of the markers %q and %q", begin, end)
+		return "", fmt.Errorf("it lacks one of the markers %q and %q", beginMarker, endMarker)
 	}
-	return before + begin + table + end + after, nil
+	return before + beginMarker + table + endMarker + after, nil
 }
 
 const notRun = "not run" // it is new, or the run was cut short
 
 // table has a row for each test that was run, and one for each reason why others are left out.
-func table(tests []string, ours, envoy map[string]string) string {
+func renderTable(tests []string, ours, envoy map[string]string) string {
 	var b strings.Builder
 	b.WriteString("\n| Test | gowaypoint | Envoy |\n|---|---|---|\n")
 	reasons := map[string][]string{}
 	for _, test := range tests {
-		switch why := integration.LeftOut(test); {
-		case why != "":
-			reasons[why] = append(reasons[why], test)
-		case ours[test] == integration.Skips && envoy[test] == integration.Skips:
-			reasons[integration.Skipped] = append(reasons[integration.Skipped], test)
+		switch reason := integration.ExclusionReason(test); {
+		case reason != "":
+			reasons[reason] = append(reasons[reason], test)
+		case ours[test] == integration.OutcomeSkip && envoy[test] == integration.OutcomeSkip:
+			reasons[integration.SkippedByIstioReason] = append(reasons[integration.SkippedByIstioReason], test)
 		default:
 			fmt.Fprintf(&b, "| %s | %s | %s |\n", test, cmp.Or(ours[test], notRun), cmp.Or(envoy[test], notRun))
 		}
 	}
 	b.WriteString("\n| Why the test is not run | Tests |\n|---|---|\n")
-	for _, why := range slices.Sorted(maps.Keys(reasons)) {
-		fmt.Fprintf(&b, "| %s | %s |\n", why, strings.Join(reasons[why], ", "))
+	for _, reason := range slices.Sorted(maps.Keys(reasons)) {
+		fmt.Fprintf(&b, "| %s | %s |\n", reason, strings.Join(reasons[reason], ", "))
 	}
 	b.WriteString("\n")
 	return b.String()
 }
 
 // worse names the tests that Envoy passes and our waypoint does not.
-func worse(tests []string, ours, envoy map[string]string) error {
+func checkNoWorseThanEnvoy(tests []string, ours, envoy map[string]string) error {
 	var names []string
 	for _, test := range tests {
-		if integration.LeftOut(test) == "" && envoy[test] == integration.Passes && ours[test] != integration.Passes {
+		if integration.ExclusionReason(test) == "" && envoy[test] == integration.OutcomePass && ours[test] != integration.OutcomePass {
 			names = append(names, test)
 		}
 	}

@@ -7,11 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/integration"
 )
 
-func TestTable(t *testing.T) {
+func TestRenderTable(t *testing.T) {
 	tests := []string{"TestGatewayConformance", "TestL7JWT", "TestK8sNetPol", "TestNew", "TestTCPRoute"}
-	ours := map[string]string{"TestL7JWT": integration.Passes, "TestK8sNetPol": integration.Skips, "TestTCPRoute": integration.Fails}
-	envoy := map[string]string{"TestL7JWT": integration.Passes, "TestK8sNetPol": integration.Skips, "TestTCPRoute": integration.Fails}
-	page, err := put("before\n"+begin+"old\n"+end+"after\n", table(tests, ours, envoy))
+	ours := map[string]string{"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip, "TestTCPRoute": integration.OutcomeFail}
+	envoy := map[string]string{"TestL7JWT": integration.OutcomePass, "TestK8sNetPol": integration.OutcomeSkip, "TestTCPRoute": integration.OutcomeFail}
+	page, err := replaceTable("before\n"+beginMarker+"old\n"+endMarker+"after\n", renderTable(tests, ours, envoy))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,14 +26,14 @@ func TestTable(t *testing.T) {
 	if strings.Contains(page, "old") {
 		t.Error("the old table is still there")
 	}
-	if err := worse(tests, ours, envoy); err != nil {
+	if err := checkNoWorseThanEnvoy(tests, ours, envoy); err != nil {
 		t.Errorf("a test that both fail: %v", err)
 	}
-	envoy["TestTCPRoute"] = integration.Passes
-	if err := worse(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
+	envoy["TestTCPRoute"] = integration.OutcomePass
+	if err := checkNoWorseThanEnvoy(tests, ours, envoy); err == nil || !strings.Contains(err.Error(), "TestTCPRoute") {
 		t.Errorf("a test that Envoy alone passes: %v", err)
 	}
-	if _, err := put("a page without markers", ""); err == nil {
+	if _, err := replaceTable("a page without markers", ""); err == nil {
 		t.Error("a page without markers was taken")
 	}
 }

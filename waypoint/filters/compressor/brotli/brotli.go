@@ -21,14 +21,14 @@ import (
 
 // Envoy's defaults.
 const (
-	defaultQuality = 3
-	defaultWindow  = 18
+	defaultQuality    = 3
+	defaultWindowBits = 18
 )
 
 // Libraries returns the library under the type of its configuration, for [compressor.Options].
 func Libraries() map[string]compressor.Library {
 	return map[string]compressor.Library{
-		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {Encoding: "br", Stats: "brotli", Compile: compile, Open: open},
+		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {Encoding: "br", StatName: "brotli", Compile: compile, Open: openDecoder},
 	}
 }
 
@@ -37,7 +37,7 @@ func compile(config proto.Message) (compressor.Settings, error) {
 	if !ok {
 		return compressor.Settings{}, errors.New("not a Brotli configuration")
 	}
-	o := brotli.WriterOptions{Quality: int(xdsvalue.Or(c.GetQuality(), defaultQuality)), LGWin: int(xdsvalue.Or(c.GetWindowBits(), defaultWindow))}
+	o := brotli.WriterOptions{Quality: int(xdsvalue.Or(c.GetQuality(), defaultQuality)), LGWin: int(xdsvalue.Or(c.GetWindowBits(), defaultWindowBits))}
 	return compressor.Settings{
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		Memory: 4<<20 + 4<<o.LGWin, // more than was measured for any quality
@@ -45,9 +45,9 @@ func compile(config proto.Message) (compressor.Settings, error) {
 }
 
 // decoderTables covers the buffers and Huffman tables of a decoder.
-const decoderTables = 1 << 20
+const decoderOverhead = 1 << 20
 
-func open(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
+func openDecoder(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
 	start, err := r.Peek(1)
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func open(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
 	if start[0]&1 != 0 {
 		bits += int(start[0] >> 1 & 7)
 	}
-	if err := reserve(1<<bits + decoderTables); err != nil {
+	if err := reserve(1<<bits + decoderOverhead); err != nil {
 		return nil, err
 	}
 	return brotli.NewReader(r), nil

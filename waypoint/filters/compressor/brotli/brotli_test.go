@@ -16,8 +16,8 @@ import (
 )
 
 // A text can be read as far as it was written, and a Writer can make another one.
-func TestTexts(t *testing.T) {
-	s, err := compile(Parse(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
+func TestWriterFlushAndReset(t *testing.T) {
+	s, err := compile(ParseJSON(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -26,11 +26,11 @@ func TestTexts(t *testing.T) {
 	for range 2 {
 		b.Reset()
 		w.Reset(&b)
-		write(t, w, "hello ")
+		writeAndFlush(t, w, "hello ")
 		if got, err := io.ReadAll(brotli.NewReader(bytes.NewReader(b.Bytes()))); string(got) != "hello " || err == nil {
 			t.Errorf("so far: %q (%v)", got, err)
 		}
-		write(t, w, "world")
+		writeAndFlush(t, w, "world")
 		if err := w.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -40,7 +40,7 @@ func TestTexts(t *testing.T) {
 	}
 }
 
-func write(t *testing.T, w compressor.Writer, text string) {
+func writeAndFlush(t *testing.T, w compressor.Writer, text string) {
 	t.Helper()
 	if _, err := w.Write([]byte(text)); err != nil {
 		t.Fatal(err)
@@ -51,10 +51,10 @@ func write(t *testing.T, w compressor.Writer, text string) {
 }
 
 // What a Writer keeps is counted before one is made.
-func TestMemory(t *testing.T) {
+func TestMemoryEstimateCoversWriter(t *testing.T) {
 	text := strings.Repeat("some text or other, ", 100_000)
 	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {
-		s, err := compile(Parse(t, &brotliv3.Brotli{}, config))
+		s, err := compile(ParseJSON(t, &brotliv3.Brotli{}, config))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -63,7 +63,7 @@ func TestMemory(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		w := s.New(io.Discard)
 		for p := text; p != ""; p = p[min(len(p), 32<<10):] {
-			write(t, w, p[:min(len(p), 32<<10)])
+			writeAndFlush(t, w, p[:min(len(p), 32<<10)])
 		}
 		runtime.GC()
 		runtime.ReadMemStats(&after)

@@ -16,28 +16,28 @@ type Thread struct {
 	// base and args locate the arguments of the running Native.
 	base, args int
 
-	task    *Thread // the task that last resumed this thread
-	status  status
-	nested  int // natives that are waiting in Call; the thread cannot yield past them
-	yielded int // how many values the last yield left below top
-	scratch int // see Scratch
-	mark    uint32
+	task         *Thread // the task that last resumed this thread
+	status       threadStatus
+	nativeCalls  int // natives that are waiting in Call; the thread cannot yield past them
+	yieldCount   int // how many values the last yield left below top
+	scratchBytes int // see Scratch
+	mark         uint32
 
 	// These fields are used only by tasks.
 	host                   any
-	kept                   int  // see Keep
+	keptBytes              int  // see Keep
 	allocated              int  // bytes, in total
 	exposed                bool // the script has a reference to the task
 	nextTask, previousTask *Thread
 }
 
-type status uint8
+type threadStatus uint8
 
 const (
-	suspended status = iota
-	running
-	normal // it has resumed another coroutine
-	dead
+	statusSuspended threadStatus = iota
+	statusRunning
+	statusNormal // it has resumed another coroutine
+	statusDead
 )
 
 // frame is an active call. Positions are indexes into the thread's stack.
@@ -50,12 +50,12 @@ type frame struct {
 	// concatLast is the last operand of a concatenation that a metamethod has
 	// interrupted, or 0.
 	concatLast int32
-	results    destination
+	results    resultTarget
 	protection protection
 }
 
 // destination describes what happens with the results of a call.
-type destination struct {
+type resultTarget struct {
 	at   int32
 	want int32 // or allResults
 	then continuation
@@ -84,7 +84,7 @@ const (
 )
 
 // pending is returned by a Native that has yielded or has started another call.
-const pending = -1
+const resultsPending = -1
 
 const (
 	// maxStack and maxFrames allow at least the recursion that fits into
@@ -93,14 +93,14 @@ const (
 	maxFrames = 24_000
 	// maxDepth limits recursion on the Go stack, and depthSize is an estimate of
 	// the bytes that one level uses.
-	maxDepth  = 1000
-	depthSize = 2 << 10
+	maxDepth      = 1000
+	bytesPerDepth = 2 << 10
 	// errorSteps is the cost of a Go panic.
 	errorSteps = 300
 )
 
 // extent returns the end of the part of the stack that is in use.
-func (t *Thread) extent() int {
+func (t *Thread) stackExtent() int {
 	if n := len(t.frames); n > 0 && t.frames[n-1].fn.proto != nil {
 		return max(t.top, int(t.frames[n-1].base)+t.frames[n-1].fn.proto.registers)
 	}
@@ -108,7 +108,7 @@ func (t *Thread) extent() int {
 }
 
 // ensure makes the stack at least n slots long.
-func (t *Thread) ensure(n int) {
+func (t *Thread) ensureStack(n int) {
 	if n > len(t.stack) {
 		t.growStack(n)
 	}
@@ -116,7 +116,7 @@ func (t *Thread) ensure(n int) {
 
 func (t *Thread) growStack(n int) {
 	if n > maxStack {
-		t.overflow()
+		t.raiseOverflow()
 	}
 	size := min(max(n+4, 2*len(t.stack)), maxStack)
 	t.alloc(size * valueSize)
@@ -127,18 +127,18 @@ func (t *Thread) growStack(n int) {
 
 func (t *Thread) growFrames() {
 	if len(t.frames) >= maxFrames {
-		t.overflow()
+		t.raiseOverflow()
 	}
 	size := min(max(2*len(t.frames), 4), maxFrames)
 	t.alloc(size * frameSize)
 	t.frames = append(make([]frame, 0, size), t.frames...)
 }
 
-func (t *Thread) overflow() { t.Raise(t.String(t.position() + "stack overflow")) }
+func (t *Thread) raiseOverflow() { t.Raise(t.String(t.position() + "stack overflow")) }
 
 // enter calls the value at slot with the args values that follow it. A Lua
 // function only gets a frame, which the interpreter loop then runs.
-func (t *Thread) enter(slot, args int, results destination) {
+func (t *Thread) enterCall(slot, args int, results resultTarget) {
 	t.top = slot + 1 + args
 	fn := t.stack[slot].function()
 	if fn == nil {
@@ -151,7 +151,7 @@ func (t *Thread) enter(slot, args int, results destination) {
 	base, varargs := slot+1, 0
 	p := fn.proto
 	if p != nil {
-		t.ensure(t.top + p.registers)
+		t.ensureStack(t.top + p.registers)
 		if args < p.params {
 			clear(t.stack[t.top : base+p.params])
 		} else if p.variadic {
@@ -167,12 +167,12 @@ func (t *Thread) enter(slot, args int, results destination) {
 		return
 	}
 	t.base, t.args = base, args
-	scratch := t.scratch
+	scratch := t.scratchBytes
 	t.steps -= 4
 	n := fn.native(t)
-	t.scratch = scratch
-	if n != pending {
-		t.leave(t.top-n, n)
+	t.scratchBytes = scratch
+	if n != resultsPending {
+		t.returnFromCall(t.top-n, n)
 	}
 }
 
@@ -190,7 +190,7 @@ func (t *Thread) insertCallHandler(slot int) *function {
 }
 
 // leave returns from the top frame with the n results that start at first.
-func (t *Thread) leave(first, n int) {
+func (t *Thread) returnFromCall(first, n int) {
 	for {
 		to := t.frames[len(t.frames)-1].results
 		t.frames = t.frames[:len(t.frames)-1]
@@ -229,8 +229,8 @@ func (t *Thread) leave(first, n int) {
 // thread yields. It handles the errors that a pcall above floor catches, and
 // returns any other error with the frames still in place.
 func (t *Thread) run(floor int, start func()) *Error {
-	nested, depth, scratch := t.nested, t.depth, t.scratch
-	err := t.attempt(floor, start)
+	nested, depth, scratch := t.nativeCalls, t.depth, t.scratchBytes
+	err := t.runRecovering(floor, start)
 	for err != nil && err.Aborted == nil {
 		catcher := len(t.frames) - 1
 		for catcher >= floor && t.frames[catcher].protection == unprotected {
@@ -239,14 +239,14 @@ func (t *Thread) run(floor int, start func()) *Error {
 		if catcher < floor {
 			break
 		}
-		t.nested, t.depth, t.scratch = nested, depth, scratch
+		t.nativeCalls, t.depth, t.scratchBytes = nested, depth, scratch
 		value := err.value
-		err = t.attempt(floor, func() { t.catch(catcher, value) })
+		err = t.runRecovering(floor, func() { t.catchError(catcher, value) })
 	}
 	return err
 }
 
-func (t *Thread) attempt(floor int, start func()) (err *Error) {
+func (t *Thread) runRecovering(floor int, start func()) (err *Error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
@@ -263,7 +263,7 @@ func (t *Thread) attempt(floor int, start func()) (err *Error) {
 }
 
 // catch makes the pcall or xpcall in frame i return false and the error value.
-func (t *Thread) catch(i int, value Value) {
+func (t *Thread) catchError(i int, value Value) {
 	base, how := int(t.frames[i].base), t.frames[i].protection
 	t.frames[i].protection = unprotected
 	if how == byXpcall {
@@ -273,71 +273,71 @@ func (t *Thread) catch(i int, value Value) {
 		if keep := (i + 1 + len(t.frames)) / 2; full && keep < len(t.frames) {
 			t.frames, t.top = t.frames[:keep], int(t.frames[keep].slot)
 		}
-		t.top = t.extent()
-		nested, depth, scratch := t.nested, t.depth, t.scratch
+		t.top = t.stackExtent()
+		nested, depth, scratch := t.nativeCalls, t.depth, t.scratchBytes
 		var err *Error
-		if value, err = t.try(t.stack[base], value); err != nil {
+		if value, err = t.tryCall(t.stack[base], value); err != nil {
 			if err.Aborted != nil {
 				panic(err)
 			}
-			t.nested, t.depth, t.scratch = nested, depth, scratch
+			t.nativeCalls, t.depth, t.scratchBytes = nested, depth, scratch
 			value = t.String("error in error handling")
 		}
 	}
 	t.frames, t.top = t.frames[:i+1], base
 	t.Push(Bool(false))
 	t.Push(value)
-	t.leave(base, 2)
+	t.returnFromCall(base, 2)
 }
 
 // descend accounts for one more level of recursion on the Go stack.
-func (t *Thread) descend() {
+func (t *Thread) incDepth() {
 	if t.depth++; t.depth > maxDepth {
-		Abort(ErrNesting)
+		Abort(ErrNestingLimit)
 	}
-	t.Spend(10)
+	t.SpendSteps(10)
 	if t.depth > 16 {
-		t.alloc(depthSize)
+		t.alloc(bytesPerDepth)
 	}
-	t.scratch += depthSize
+	t.scratchBytes += bytesPerDepth
 }
 
-func (t *Thread) ascend() {
+func (t *Thread) decDepth() {
 	t.depth--
-	t.scratch -= depthSize
+	t.scratchBytes -= bytesPerDepth
 }
 
 // Call calls fn from a Native and returns its first result. The thread cannot
 // yield until Call returns.
 func (t *Thread) Call(fn Value, args ...Value) Value {
-	v, err := t.try(fn, args...)
+	v, err := t.tryCall(fn, args...)
 	if err != nil {
 		panic(err)
 	}
 	return v
 }
 
-func (t *Thread) try(fn Value, args ...Value) (Value, *Error) {
+func (t *Thread) tryCall(fn Value, args ...Value) (Value, *Error) {
 	slot := t.top
 	t.Push(fn)
 	for _, v := range args {
 		t.Push(v)
 	}
-	return t.tryPushed(slot)
+	return t.tryCallPushed(slot)
 }
 
 // tryPushed calls the function at slot with the values that were pushed after
 // it, and removes them all.
-func (t *Thread) tryPushed(slot int) (Value, *Error) {
+func (t *Thread) tryCallPushed(slot int) (Value, *Error) {
 	base, args := t.base, t.args
-	t.descend()
-	t.nested++
-	start := func() { t.enter(slot, t.top-slot-1, destination{at: int32(slot), want: 1}) }
+	t.incDepth()
+	t.nativeCalls++
+	start := func() { t.enterCall(slot, t.top-slot-1, resultTarget{at: int32(slot), want: 1}) }
 	if err := t.run(len(t.frames), start); err != nil {
 		return Value{}, err
 	}
-	t.nested--
-	t.ascend()
+	t.nativeCalls--
+	t.decDepth()
 	t.base, t.args, t.top = base, args, slot
 	return t.stack[slot], nil
 }
@@ -347,19 +347,19 @@ func (t *Thread) tryPushed(slot int) (Value, *Error) {
 // it has yielded or returned.
 func (t *Thread) resume(push func()) *Error {
 	previous, depth := t.current, t.depth
-	t.current, t.status = t, running
+	t.current, t.status = t, statusRunning
 	err := t.run(0, func() {
 		first := t.top
 		push()
 		if len(t.frames) > 0 {
-			t.leave(first, t.top-first)
+			t.returnFromCall(first, t.top-first)
 		} else if t.top > 0 {
-			t.enter(0, t.top-1, destination{want: allResults})
+			t.enterCall(0, t.top-1, resultTarget{want: allResults})
 		}
 	})
 	t.current, t.depth = previous, depth
-	if t.status != suspended {
-		t.status, t.yielded = dead, t.top
+	if t.status != statusSuspended {
+		t.status, t.yieldCount = statusDead, t.top
 	}
 	return err
 }
@@ -367,9 +367,9 @@ func (t *Thread) resume(push func()) *Error {
 // Yield suspends the thread with the last n values that were pushed. A Native
 // must return its result.
 func (t *Thread) Yield(n int) int {
-	if t.nested > 0 {
+	if t.nativeCalls > 0 {
 		t.Errorf("attempt to yield across C-call boundary")
 	}
-	t.status, t.yielded = suspended, n
-	return pending
+	t.status, t.yieldCount = statusSuspended, n
+	return resultsPending
 }

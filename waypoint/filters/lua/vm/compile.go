@@ -10,23 +10,23 @@ import (
 // the source in error messages. observe, if not nil, is called for each name
 // that the source uses without declaring it.
 func (t *Thread) Load(chunk, source string, observe func(Reference)) Value {
-	scratch := t.scratch
-	t.Scratch(3 * len(source)) // the text of string literals
-	t.Spend(len(source))
+	scratch := t.scratchBytes
+	t.ChargeScratch(3 * len(source)) // the text of string literals
+	t.SpendSteps(len(source))
 	source = strings.TrimPrefix(source, "\ufeff")
-	p := parser{lexer: lexer{t: t, chunk: strings.Clone(chunk), source: source, line: 1}, observe: observe}
+	p := parser{lexer: lexer{t: t, chunkName: strings.Clone(chunk), source: source, line: 1}, observe: observe}
 	if p.peek(0) == '#' { // a "#!" line
 		p.skipLine()
 	}
 	tree := p.parseChunk()
-	main := (&compiler{unit: &unit{lexer: &p.lexer, strings: map[string]Value{}}}).compile(tree)
-	fn := t.closure(&function{env: t.globals}, main, nil)
-	t.scratch = scratch
+	main := (&compiler{compileUnit: &compileUnit{lexer: &p.lexer, strings: map[string]Value{}}}).compile(tree)
+	fn := t.newClosure(&function{env: t.globals}, main, nil)
+	t.scratchBytes = scratch
 	return fn
 }
 
 // unit is what the functions of a chunk share while it is compiled.
-type unit struct {
+type compileUnit struct {
 	*lexer
 	strings map[string]Value // so that equal constants are the same object
 	depth   int              // of the recursion into expressions
@@ -37,29 +37,29 @@ type unit struct {
 // Registers are allocated like a stack: the local variables come first, and
 // temporary values follow them.
 type compiler struct {
-	*unit
-	parent    *compiler
-	node      *functionNode
-	out       *proto
-	free      int // the first unused register
-	block     *block
-	constants map[Value]int32
-	upvalues  map[*variable]int32
-	names     map[string]int32
+	*compileUnit
+	parent       *compiler
+	node         *functionNode
+	out          *funcProto
+	freeRegister int // the first unused register
+	block        *block
+	constants    map[Value]int32
+	upvalues     map[*variable]int32
+	names        map[string]int32
 }
 
 // block is a scope that is being compiled.
 type block struct {
-	parent *block
-	first  int // its first register
-	loop   bool
-	breaks []int
-	labels map[string]int    // positions in the code
-	gotos  map[string][]jump // those that have not found their label yet
+	parent        *block
+	firstRegister int // its first register
+	isLoop        bool
+	breaks        []int
+	labels        map[string]int           // positions in the code
+	gotos         map[string][]pendingGoto // those that have not found their label yet
 }
 
 // jump is a forward goto.
-type jump struct {
+type pendingGoto struct {
 	pc, line int
 	free     int // how many registers hold variables at the goto
 }
@@ -71,28 +71,28 @@ const (
 	maxExprDepth = 5000
 )
 
-func (c *compiler) compile(node *functionNode) *proto {
-	p := &proto{chunk: c.chunk, line: node.line, params: len(node.params), variadic: node.variadic, names: []string{""}}
+func (c *compiler) compile(node *functionNode) *funcProto {
+	p := &funcProto{chunkName: c.chunkName, line: node.line, params: len(node.params), variadic: node.variadic, names: []string{""}}
 	c.node, c.out = node, p
 	c.constants, c.upvalues, c.names = map[Value]int32{}, map[*variable]int32{}, map[string]int32{"": 0}
 	c.openBlock(false)
-	c.reserve(len(node.params), node.line)
-	c.bind(node.params, 0, node.line)
-	c.statements(node.body, true)
+	c.reserveRegisters(len(node.params), node.line)
+	c.bindVariables(node.params, 0, node.line)
+	c.compileStatements(node.body, true)
 	c.closeBlock()
 	c.emit(opReturn, 0, 0, 0, node.endLine)
 
-	p.code, p.origins = slices.Clone(p.code), slices.Clone(p.origins)
-	p.size += int(unsafe.Sizeof(*p)) + len(p.chunk) + cap(p.constants)*valueSize + cap(p.names)*16 +
-		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(origin{})) + 8*(cap(p.children)+cap(p.captures))
-	c.t.Scratch(p.size)
+	p.code, p.positions = slices.Clone(p.code), slices.Clone(p.positions)
+	p.size += int(unsafe.Sizeof(*p)) + len(p.chunkName) + cap(p.constants)*valueSize + cap(p.names)*16 +
+		cap(p.code)*int(unsafe.Sizeof(instruction{})+unsafe.Sizeof(sourcePos{})) + 8*(cap(p.children)+cap(p.captures))
+	c.t.ChargeScratch(p.size)
 	return p
 }
 
 // emit appends an instruction and returns its position. names describe its
 // operands for error messages.
 func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string) int {
-	o := origin{line: int32(line)}
+	o := sourcePos{line: int32(line)}
 	for i, name := range names {
 		index, ok := c.names[name]
 		if !ok {
@@ -102,7 +102,7 @@ func (c *compiler) emit(op opcode, a int, b, cc int32, line int, names ...string
 		o.names[i] = index
 	}
 	c.out.code = append(c.out.code, instruction{op, uint16(a), b, cc})
-	c.out.origins = append(c.out.origins, o)
+	c.out.positions = append(c.out.positions, o)
 	return len(c.out.code) - 1
 }
 
@@ -112,24 +112,24 @@ func (c *compiler) addName(name string) int32 {
 	return int32(len(c.out.names) - 1)
 }
 
-func (c *compiler) here() int { return len(c.out.code) }
+func (c *compiler) nextPC() int { return len(c.out.code) }
 
 // patch sets the target of jumps.
-func (c *compiler) patch(target int, jumps ...int) {
+func (c *compiler) patchJumps(target int, jumps ...int) {
 	for _, pc := range jumps {
 		c.out.code[pc].c = int32(target)
 	}
 }
 
 // reserve allocates n registers and returns the first.
-func (c *compiler) reserve(n, line int) int {
-	c.free += n
-	c.use(c.free, line)
-	return c.free - n
+func (c *compiler) reserveRegisters(n, line int) int {
+	c.freeRegister += n
+	c.useRegisters(c.freeRegister, line)
+	return c.freeRegister - n
 }
 
 // use notes that the registers below end are written.
-func (c *compiler) use(end, line int) {
+func (c *compiler) useRegisters(end, line int) {
 	if end > maxRegisters {
 		c.failAt(line, "function or expression too complex")
 	}
@@ -137,7 +137,7 @@ func (c *compiler) use(end, line int) {
 }
 
 // bind turns the values in the registers from first on into variables.
-func (c *compiler) bind(variables []*variable, first, line int) {
+func (c *compiler) bindVariables(variables []*variable, first, line int) {
 	for i, v := range variables {
 		if v.register = first + i; v.captured {
 			c.emit(opNewCell, v.register, 0, 0, line)
@@ -165,14 +165,14 @@ func (c *compiler) stringConstant(text string) int32 {
 }
 
 // upvalue returns the index of a variable of an enclosing function.
-func (c *compiler) upvalue(v *variable, line int) int32 {
+func (c *compiler) upvalueIndex(v *variable, line int) int32 {
 	index, ok := c.upvalues[v]
 	if ok {
 		return index
 	}
-	from := capture{int32(v.register), true}
+	from := upvalueSource{int32(v.register), true}
 	if v.owner != c.parent.node {
-		from = capture{index: c.parent.upvalue(v, line)}
+		from = upvalueSource{index: c.parent.upvalueIndex(v, line)}
 	}
 	if index = int32(len(c.out.captures)); index == maxLocals {
 		c.failAt(line, "function at line %d has more than %d upvalues", c.node.line, maxLocals)
@@ -182,21 +182,21 @@ func (c *compiler) upvalue(v *variable, line int) int32 {
 }
 
 func (c *compiler) openBlock(loop bool) {
-	c.block = &block{parent: c.block, first: c.free, loop: loop}
+	c.block = &block{parent: c.block, firstRegister: c.freeRegister, isLoop: loop}
 }
 
 // closeBlock ends a scope. Its breaks jump to the next instruction, and its
 // unresolved gotos move to the enclosing block.
 func (c *compiler) closeBlock() {
 	b := c.block
-	c.block, c.free = b.parent, b.first
-	c.patch(c.here(), b.breaks...)
+	c.block, c.freeRegister = b.parent, b.firstRegister
+	c.patchJumps(c.nextPC(), b.breaks...)
 	for label, jumps := range b.gotos {
 		for _, j := range jumps {
 			if c.block == nil {
 				c.failAt(j.line, "undefined label '%s'", label)
 			}
-			j.free = b.first
+			j.free = b.firstRegister
 			c.resolveGoto(label, j)
 		}
 	}
@@ -204,22 +204,22 @@ func (c *compiler) closeBlock() {
 
 // resolveGoto points a jump at an earlier label of the current block, or leaves
 // it waiting for a later one.
-func (c *compiler) resolveGoto(label string, j jump) {
-	c.t.Spend(10)
+func (c *compiler) resolveGoto(label string, j pendingGoto) {
+	c.t.SpendSteps(10)
 	b := c.block
 	if target, ok := b.labels[label]; ok {
-		c.patch(target, j.pc)
+		c.patchJumps(target, j.pc)
 		return
 	}
 	if b.gotos == nil {
-		b.gotos = map[string][]jump{}
+		b.gotos = map[string][]pendingGoto{}
 	}
 	b.gotos[label] = append(b.gotos[label], j)
 }
 
 // label defines a label. At the end of a block, the block's variables are
 // already out of scope.
-func (c *compiler) label(s *stmt, atEnd bool) {
+func (c *compiler) defineLabel(s *stmt, atEnd bool) {
 	b := c.block
 	if _, ok := b.labels[s.label]; ok {
 		c.failAt(s.line, "duplicate label '%s'", s.label)
@@ -227,12 +227,12 @@ func (c *compiler) label(s *stmt, atEnd bool) {
 	if b.labels == nil {
 		b.labels = map[string]int{}
 	}
-	b.labels[s.label] = c.here()
+	b.labels[s.label] = c.nextPC()
 	for _, j := range b.gotos[s.label] {
-		if j.free < c.free && !atEnd {
+		if j.free < c.freeRegister && !atEnd {
 			c.failAt(j.line, "<goto %s> jumps into the scope of a local variable", s.label)
 		}
-		c.patch(c.here(), j.pc)
+		c.patchJumps(c.nextPC(), j.pc)
 	}
 	delete(b.gotos, s.label)
 }

@@ -5,7 +5,7 @@ import "math"
 // execute runs Lua functions until only floor frames are left or the thread
 // yields.
 func (t *Thread) execute(floor int) {
-	for len(t.frames) > floor && t.status == running {
+	for len(t.frames) > floor && t.status == statusRunning {
 		t.executeFrame(&t.frames[len(t.frames)-1])
 	}
 }
@@ -26,7 +26,7 @@ func (t *Thread) executeFrame(f *frame) {
 		in := &code[f.pc]
 		f.pc++
 		if s.steps--; s.steps < 0 {
-			Abort(ErrSteps)
+			Abort(ErrStepLimit)
 		}
 		a := int(in.a)
 		switch in.op {
@@ -37,7 +37,7 @@ func (t *Thread) executeFrame(f *frame) {
 		case opNewCell:
 			s.alloc(cellSize)
 			s.steps -= 4
-			r[a] = (&cell{v: r[a]}).value()
+			r[a] = (&upvalueCell{v: r[a]}).value()
 		case opGetCell:
 			r[a] = r[in.b].cell().v
 		case opSetCell:
@@ -47,11 +47,11 @@ func (t *Thread) executeFrame(f *frame) {
 		case opSetUpvalue:
 			fn.upvalues[a].v = rk(in.b)
 		case opGetGlobal:
-			if !t.get(fn.env.Value(), rk(in.b), base+a) {
+			if !t.getIndexed(fn.env.Value(), rk(in.b), base+a) {
 				return
 			}
 		case opSetGlobal:
-			if !t.set(fn.env.Value(), rk(in.b), rk(in.c)) {
+			if !t.setIndexed(fn.env.Value(), rk(in.b), rk(in.c)) {
 				return
 			}
 		case opGet:
@@ -62,7 +62,7 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.get(object, key, base+a) {
+			if !t.getIndexed(object, key, base+a) {
 				return
 			}
 		case opSet:
@@ -73,13 +73,13 @@ func (t *Thread) executeFrame(f *frame) {
 					continue
 				}
 			}
-			if !t.set(r[a], key, v) {
+			if !t.setIndexed(r[a], key, v) {
 				return
 			}
 		case opMethod:
 			object := rk(in.b)
 			r[a+1] = object
-			if !t.get(object, rk(in.c), base+a) {
+			if !t.getIndexed(object, rk(in.c), base+a) {
 				return
 			}
 		case opNewTable:
@@ -98,7 +98,7 @@ func (t *Thread) executeFrame(f *frame) {
 			case in.op == opAdd:
 				r[a] = Number(x.float() + y.float())
 			default:
-				r[a] = Number(calculate(in.op, x.float(), y.float()))
+				r[a] = Number(applyArithmetic(in.op, x.float(), y.float()))
 			}
 		case opNot:
 			r[a] = Bool(!rk(in.b).Truthy())
@@ -145,16 +145,16 @@ func (t *Thread) executeFrame(f *frame) {
 				f.pc = in.c
 			}
 		case opCall:
-			t.enter(base+a, t.count(in.b, base+a+1), destination{at: int32(base + a), want: in.c})
+			t.enterCall(base+a, t.resolveCount(in.b, base+a+1), resultTarget{at: int32(base + a), want: in.c})
 			return
 		case opTailCall:
-			t.tailCall(f, base+a, t.count(in.b, base+a+1))
+			t.tailCall(f, base+a, t.resolveCount(in.b, base+a+1))
 			return
 		case opReturn:
-			t.leave(base+a, t.count(in.b, base+a))
+			t.returnFromCall(base+a, t.resolveCount(in.b, base+a))
 			return
 		case opForPrepare:
-			t.checkLoop(r[a : a+3])
+			t.checkLoopValues(r[a : a+3])
 			if r[a+3] = r[a]; !loopContinues(r[a].float(), r[a+1].float(), r[a+2]) {
 				f.pc = in.c
 			}
@@ -164,14 +164,14 @@ func (t *Thread) executeFrame(f *frame) {
 			}
 		case opIterate:
 			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
-			t.enter(base+a+3, 2, destination{at: int32(base + a + 3), want: in.b})
+			t.enterCall(base+a+3, 2, resultTarget{at: int32(base + a + 3), want: in.b})
 			return
 		case opIterateLoop:
 			if !r[a+3].IsNil() {
 				r[a+2], f.pc = r[a+3], in.c
 			}
 		case opClosure:
-			r[a] = s.closure(fn, fn.proto.children[in.b], r)
+			r[a] = s.newClosure(fn, fn.proto.children[in.b], r)
 		case opVarargs:
 			t.copyVarargs(f, base+a, int(in.b))
 			return
@@ -180,14 +180,14 @@ func (t *Thread) executeFrame(f *frame) {
 }
 
 // count resolves the count of an instruction for values that start at first.
-func (t *Thread) count(n int32, first int) int {
+func (t *Thread) resolveCount(n int32, first int) int {
 	if n == allResults {
 		return t.top - first
 	}
 	return int(n)
 }
 
-func calculate(op opcode, x, y float64) float64 {
+func applyArithmetic(op opcode, x, y float64) float64 {
 	switch op {
 	case opAdd:
 		return x + y
@@ -213,7 +213,7 @@ func loopContinues(i, limit float64, step Value) bool {
 }
 
 // checkLoop converts the three control values of a for loop to numbers.
-func (t *Thread) checkLoop(control []Value) {
+func (t *Thread) checkLoopValues(control []Value) {
 	for i, v := range control {
 		n, ok := t.toNumber(v)
 		if !ok {
@@ -233,19 +233,19 @@ func (t *Thread) tailCall(f *frame, slot, args int) {
 		args++
 	}
 	if fn.proto == nil {
-		t.enter(slot, args, destination{at: int32(slot), want: allResults})
+		t.enterCall(slot, args, resultTarget{at: int32(slot), want: allResults})
 		return
 	}
 	copy(t.stack[f.slot:], t.stack[slot:t.top])
 	t.frames = t.frames[:len(t.frames)-1]
-	t.enter(int(f.slot), args, f.results)
+	t.enterCall(int(f.slot), args, f.results)
 }
 
 // closure instantiates p inside the function parent, whose registers are r.
-func (s *State) closure(parent *function, p *proto, r []Value) Value {
+func (s *State) newClosure(parent *function, p *funcProto, r []Value) Value {
 	s.alloc(functionSize + 8*len(p.captures))
 	s.steps -= 10 + len(p.captures)
-	fn := &function{proto: p, env: parent.env, upvalues: make([]*cell, len(p.captures))}
+	fn := &function{proto: p, env: parent.env, upvalues: make([]*upvalueCell, len(p.captures))}
 	for i, c := range p.captures {
 		if c.inRegister {
 			fn.upvalues[i] = r[c.index].cell()
@@ -259,7 +259,7 @@ func (s *State) closure(parent *function, p *proto, r []Value) Value {
 func (t *Thread) copyVarargs(f *frame, to, want int) {
 	if want == allResults {
 		want = int(f.varargs)
-		t.ensure(to + want)
+		t.ensureStack(to + want)
 		t.steps -= want / 4
 	}
 	n := copy(t.stack[to:to+want], t.stack[f.base-f.varargs:f.base])

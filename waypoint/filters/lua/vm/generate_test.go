@@ -14,16 +14,16 @@ import (
 //
 // A template is Lua text in which $N, $S and so on are replaced with a random
 // expression of that type, and @N, @S and so on with a variable of that type.
-type generator struct {
+type programGenerator struct {
 	*rand.Rand
-	out      strings.Builder
-	scope    []declared
-	names    int
-	inLoop   bool
-	variadic bool
+	out       strings.Builder
+	scope     []scopedVariable
+	nameCount int
+	inLoop    bool
+	variadic  bool
 }
 
-type declared struct {
+type scopedVariable struct {
 	name string
 	kind byte
 }
@@ -140,31 +140,31 @@ gn, gs, ga = 5, "global", false
 `
 
 // generate returns the program for a seed.
-func generate(seed uint64) string {
-	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), variadic: true}
-	g.scope = []declared{
+func generateProgram(seed uint64) string {
+	g := &programGenerator{Rand: rand.New(rand.NewPCG(seed, 0)), variadic: true}
+	g.scope = []scopedVariable{
 		{"n", 'N'}, {"s", 'S'}, {"b", 'B'}, {"l", 'L'}, {"r", 'R'}, {"a", 'A'}, {"f", 'F'}, {"o", 'O'},
 		{"gn", 'N'}, {"gs", 'S'}, {"ga", 'A'},
 	}
 	g.out.WriteString(prelude)
-	g.line(fmt.Sprint("suspend = ", g.IntN(2) == 0))
+	g.writeLine(fmt.Sprint("suspend = ", g.IntN(2) == 0))
 	for range 8 + g.IntN(12) {
-		g.statement(3)
+		g.writeStatement(3)
 	}
-	g.line("return n, s, b, l, r, a, o, gn, gs, ga, counter")
+	g.writeLine("return n, s, b, l, r, a, o, gn, gs, ga, counter")
 	return g.out.String()
 }
 
-func pick[T any](g *generator, list []T) T { return list[g.IntN(len(list))] }
+func pick[T any](g *programGenerator, list []T) T { return list[g.IntN(len(list))] }
 
 var placeholder = regexp.MustCompile(`[$@][A-Za-z]`)
 
-func (g *generator) expand(template string, depth int) string {
+func (g *programGenerator) expand(template string, depth int) string {
 	return placeholder.ReplaceAllStringFunc(template, func(p string) string {
 		kind := p[1]
-		switch simple := lower(kind); {
+		switch simple := toLowerASCII(kind); {
 		case p[0] == '@':
-			return g.variable(kind)
+			return g.pickVariable(kind)
 		case kind == 'V' && g.variadic:
 			return "..."
 		case kind == 'V':
@@ -177,7 +177,7 @@ func (g *generator) expand(template string, depth int) string {
 }
 
 // variable returns a visible variable of a type, and prefers recent ones.
-func (g *generator) variable(kind byte) string {
+func (g *programGenerator) pickVariable(kind byte) string {
 	var name string
 	for _, v := range slices.Backward(g.scope) {
 		if v.kind == kind {
@@ -189,111 +189,113 @@ func (g *generator) variable(kind byte) string {
 	return name
 }
 
-func (g *generator) line(template string) { g.out.WriteString(g.expand(template, 3) + "\n") }
+func (g *programGenerator) writeLine(template string) {
+	g.out.WriteString(g.expand(template, 3) + "\n")
+}
 
 // fresh returns a variable that is not visible yet. Sometimes it will shadow
 // another one of its type.
-func (g *generator) fresh(kind byte) declared {
-	if g.names++; g.IntN(6) == 0 {
-		return declared{g.variable(kind), kind}
+func (g *programGenerator) newVariable(kind byte) scopedVariable {
+	if g.nameCount++; g.IntN(6) == 0 {
+		return scopedVariable{g.pickVariable(kind), kind}
 	}
-	return declared{fmt.Sprintf("%c%d", lower(kind), g.names), kind}
+	return scopedVariable{fmt.Sprintf("%c%d", toLowerASCII(kind), g.nameCount), kind}
 }
 
 // block writes statements and then the lines in end, with variables in scope.
-func (g *generator) block(depth int, variables []declared, end ...string) {
+func (g *programGenerator) writeBlock(depth int, variables []scopedVariable, end ...string) {
 	outer := len(g.scope)
 	g.scope = append(g.scope, variables...)
 	for range 1 + g.IntN(4) {
-		g.statement(depth - 1)
+		g.writeStatement(depth - 1)
 	}
 	for _, line := range end {
-		g.line(line)
+		g.writeLine(line)
 	}
 	g.scope = g.scope[:outer]
 }
 
-func (g *generator) loop(depth int, header, end string, variables ...declared) {
+func (g *programGenerator) writeLoop(depth int, header, end string, variables ...scopedVariable) {
 	inLoop := g.inLoop
 	g.inLoop = true
-	g.line(header + " tick()")
-	g.block(depth, variables, end)
+	g.writeLine(header + " tick()")
+	g.writeBlock(depth, variables, end)
 	g.inLoop = inLoop
 }
 
 // function writes a function that accepts any arguments, between two texts.
-func (g *generator) function(depth int, before, after string) {
+func (g *programGenerator) writeFunction(depth int, before, after string) {
 	inLoop, variadic := g.inLoop, g.variadic
 	g.inLoop, g.variadic = false, g.IntN(2) == 0
-	first, number, text := g.fresh('A'), g.fresh('N'), g.fresh('S')
+	first, number, text := g.newVariable('A'), g.newVariable('N'), g.newVariable('S')
 	rest := map[bool]string{true: ", ..."}[g.variadic]
-	g.line(fmt.Sprintf("%s(%s, %s, %s%s) tick()", before, first.name, number.name, text.name, rest))
-	g.line(fmt.Sprintf("%[1]s = tonumber(%[1]s) or 2; if type(%[2]s) ~= 'string' then %[2]s = 'arg' end", number.name, text.name))
+	g.writeLine(fmt.Sprintf("%s(%s, %s, %s%s) tick()", before, first.name, number.name, text.name, rest))
+	g.writeLine(fmt.Sprintf("%[1]s = tonumber(%[1]s) or 2; if type(%[2]s) ~= 'string' then %[2]s = 'arg' end", number.name, text.name))
 	result := pick(g, []string{"", "return", "return $M", "return $M", "return $A"})
-	g.block(depth, []declared{first, number, text}, result)
+	g.writeBlock(depth, []scopedVariable{first, number, text}, result)
 	g.inLoop, g.variadic = inLoop, variadic
-	g.line("end" + after)
+	g.writeLine("end" + after)
 }
 
-func (g *generator) statement(depth int) {
+func (g *programGenerator) writeStatement(depth int) {
 	choice := g.IntN(32)
 	if depth <= 0 {
 		choice = 13 + g.IntN(19)
 	}
-	g.names++
-	switch label := fmt.Sprint("label", g.names); choice {
+	g.nameCount++
+	switch label := fmt.Sprint("label", g.nameCount); choice {
 	case 0, 1:
-		g.line("if $B then")
+		g.writeLine("if $B then")
 		for g.IntN(3) == 0 {
-			g.block(depth, nil)
-			g.line("elseif $A then")
+			g.writeBlock(depth, nil)
+			g.writeLine("elseif $A then")
 		}
-		g.block(depth, nil)
-		g.line("else")
-		g.block(depth, nil, "end")
+		g.writeBlock(depth, nil)
+		g.writeLine("else")
+		g.writeBlock(depth, nil, "end")
 	case 2:
-		i := g.fresh('N')
-		g.loop(depth, "for "+i.name+" = "+pick(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
+		i := g.newVariable('N')
+		g.writeLoop(depth, "for "+i.name+" = "+pick(g, []string{"1, 3", "$i, 3, 2", "3, $i, -2", "0, 1, 0.5"})+" do", "end", i)
 	case 3:
-		i, v := g.fresh('N'), g.fresh('A')
+		i, v := g.newVariable('N'), g.newVariable('A')
 		iterator := pick(g, []string{"ipairs({$A, $A})", "ipairs($L)", "function(_, i) if i < 2 then return i + 1, i end end, nil, 0"})
-		g.loop(depth, fmt.Sprintf("for %s, %s in %s do", i.name, v.name, iterator), "end", i, v)
+		g.writeLoop(depth, fmt.Sprintf("for %s, %s in %s do", i.name, v.name, iterator), "end", i, v)
 	case 4:
-		word := g.fresh('A')
-		g.loop(depth, "for "+word.name+" in ($c .. ''):gmatch($p) do", "end", word)
+		word := g.newVariable('A')
+		g.writeLoop(depth, "for "+word.name+" in ($c .. ''):gmatch($p) do", "end", word)
 	case 5:
-		g.line("local " + label + " = 0")
-		g.loop(depth, fmt.Sprintf("while %[1]s < 3 and ($B or $B) do %[1]s = %[1]s + 1", label), "end")
+		g.writeLine("local " + label + " = 0")
+		g.writeLoop(depth, fmt.Sprintf("while %[1]s < 3 and ($B or $B) do %[1]s = %[1]s + 1", label), "end")
 	case 6:
-		g.line("local " + label + " = 0")
-		g.loop(depth, fmt.Sprintf("repeat %[1]s = %[1]s + 1; local done = %[1]s > 2;", label), "until (function() return done end)() or $B")
+		g.writeLine("local " + label + " = 0")
+		g.writeLoop(depth, fmt.Sprintf("repeat %[1]s = %[1]s + 1; local done = %[1]s > 2;", label), "until (function() return done end)() or $B")
 	case 7:
-		g.line("for _ = 1, 2 do if $B then goto " + label + " end")
-		g.block(depth, nil, "::"+label+":: end")
+		g.writeLine("for _ = 1, 2 do if $B then goto " + label + " end")
+		g.writeBlock(depth, nil, "::"+label+":: end")
 	case 8:
-		g.line(fmt.Sprintf("do local again = 0; ::%s:: again = again + 1; tick()", label))
-		g.block(depth, nil, "if again < 3 then goto "+label+" end end")
+		g.writeLine(fmt.Sprintf("do local again = 0; ::%s:: again = again + 1; tick()", label))
+		g.writeBlock(depth, nil, "if again < 3 then goto "+label+" end end")
 	case 9, 10:
-		fn := declared{fmt.Sprint("f", g.names), 'F'}
-		g.function(depth, "local function "+fn.name, "")
+		fn := scopedVariable{fmt.Sprint("f", g.nameCount), 'F'}
+		g.writeFunction(depth, "local function "+fn.name, "")
 		g.scope = append(g.scope, fn)
-		g.line("out(" + fn.name + "($M))")
+		g.writeLine("out(" + fn.name + "($M))")
 	case 11:
-		g.function(depth, "out(pcall(function", ", $M))")
+		g.writeFunction(depth, "out(pcall(function", ", $M))")
 	case 12:
-		g.function(depth, "do local co = coroutine.create(function", ")")
-		g.line("for _ = 1, 6 do out(coroutine.resume(co, $M)); out(coroutine.status(co)) end end")
+		g.writeFunction(depth, "do local co = coroutine.create(function", ")")
+		g.writeLine("for _ = 1, 6 do out(coroutine.resume(co, $M)); out(coroutine.status(co)) end end")
 	case 13: // a closure that outlives the block of its variables
-		g.function(0, "f = function", "")
+		g.writeFunction(0, "f = function", "")
 	case 14:
 		if g.inLoop {
-			g.line("if $B then break end")
+			g.writeLine("if $B then break end")
 		}
 	case 15, 16, 17, 18:
-		v := g.fresh(pick(g, []byte("NNSSBLROAA")))
-		g.line(fmt.Sprintf("local %s = $%c", v.name, v.kind))
+		v := g.newVariable(pick(g, []byte("NNSSBLROAA")))
+		g.writeLine(fmt.Sprintf("local %s = $%c", v.name, v.kind))
 		g.scope = append(g.scope, v)
 	default:
-		g.line(pick(g, simpleStatements))
+		g.writeLine(pick(g, simpleStatements))
 	}
 }

@@ -20,11 +20,11 @@ const (
 
 // lexer splits source text into tokens. Copying it saves its position.
 type lexer struct {
-	t      *Thread
-	chunk  string
-	source string
-	pos    int
-	line   int
+	t         *Thread
+	chunkName string
+	source    string
+	pos       int
+	line      int
 
 	token    token
 	start    int     // where the token begins in source
@@ -43,7 +43,7 @@ func (l *lexer) fail(format string, args ...any) {
 }
 
 func (l *lexer) failAt(line int, format string, args ...any) {
-	l.t.Raise(l.t.String(fmt.Sprintf("%s:%d: %s", l.chunk, line, fmt.Sprintf(format, args...))))
+	l.t.Raise(l.t.String(fmt.Sprintf("%s:%d: %s", l.chunkName, line, fmt.Sprintf(format, args...))))
 }
 
 // peek returns the byte at an offset from the position, or 0 at the end.
@@ -58,7 +58,7 @@ func isNewline(c byte) bool  { return c == '\n' || c == '\r' }
 func isNamePart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf }
 
 // newline skips a line break, which is LF, CR, CRLF or LFCR.
-func (l *lexer) newline() {
+func (l *lexer) skipNewline() {
 	if next := l.peek(1); isNewline(next) && next != l.peek(0) {
 		l.pos++
 	}
@@ -69,7 +69,7 @@ func (l *lexer) newline() {
 func (l *lexer) skipSpace() {
 	for isSpace(l.peek(0)) {
 		if isNewline(l.peek(0)) {
-			l.newline()
+			l.skipNewline()
 		} else {
 			l.pos++
 		}
@@ -87,8 +87,8 @@ func (l *lexer) next() {
 	l.lastLine = l.line
 	for l.skipSpace(); strings.HasPrefix(l.source[l.pos:], "--"); l.skipSpace() {
 		l.pos += 2
-		if level := l.longBracket(); level >= 0 {
-			l.longText(level, "comment")
+		if level := l.longBracketLevel(); level >= 0 {
+			l.readLongString(level, "comment")
 		} else {
 			l.skipLine()
 		}
@@ -102,9 +102,9 @@ func (l *lexer) next() {
 	case isNamePart(c):
 		l.readName()
 	case c == '"', c == '\'':
-		l.token, l.text = tokenString, l.quotedText(c)
-	case l.longBracket() >= 0:
-		l.token, l.text = tokenString, l.longText(l.longBracket(), "string")
+		l.token, l.text = tokenString, l.readQuotedString(c)
+	case l.longBracketLevel() >= 0:
+		l.token, l.text = tokenString, l.readLongString(l.longBracketLevel(), "string")
 	default:
 		size := 1
 		for _, operator := range [...]string{"...", "..", "==", "~=", "<=", ">=", "::"} {
@@ -133,10 +133,10 @@ func (l *lexer) readName() {
 
 func (l *lexer) readNumber() {
 	exponent := byte('e')
-	if l.peek(0) == '0' && lower(l.peek(1)) == 'x' {
+	if l.peek(0) == '0' && toLowerASCII(l.peek(1)) == 'x' {
 		exponent = 'p'
 	}
-	isSign := func(c byte) bool { return (c == '-' || c == '+') && lower(l.peek(-1)) == exponent }
+	isSign := func(c byte) bool { return (c == '-' || c == '+') && toLowerASCII(l.peek(-1)) == exponent }
 	for c := l.peek(0); isNamePart(c) || c == '.' || isSign(c); c = l.peek(0) {
 		l.pos++
 	}
@@ -153,7 +153,7 @@ func (l *lexer) readNumber() {
 
 // longBracket returns the number of equal signs in an opening long bracket such
 // as "[==[", or -1 if there is none at the position.
-func (l *lexer) longBracket() int {
+func (l *lexer) longBracketLevel() int {
 	if l.peek(0) != '[' {
 		return -1
 	}
@@ -168,31 +168,31 @@ func (l *lexer) longBracket() int {
 }
 
 // longText reads a string or a comment in long brackets.
-func (l *lexer) longText(level int, what string) string {
+func (l *lexer) readLongString(level int, kind string) string {
 	l.pos += level + 2
 	length := strings.Index(l.source[l.pos:], "]"+strings.Repeat("=", level)+"]")
 	if length < 0 {
-		l.failAt(l.line, "unfinished long %s near '%s'", what, tokenEOF)
+		l.failAt(l.line, "unfinished long %s near '%s'", kind, tokenEOF)
 	}
 	end := l.pos + length
 	if isNewline(l.peek(0)) {
-		l.newline()
+		l.skipNewline()
 	}
 	text := make([]byte, 0, end-l.pos)
 	for l.pos < end {
 		if c := l.peek(0); isNewline(c) {
 			text = append(text, '\n')
-			l.newline()
+			l.skipNewline()
 		} else {
 			text = append(text, c)
 			l.pos++
 		}
 	}
 	l.pos += level + 2
-	return view(text)
+	return unsafeString(text)
 }
 
-func (l *lexer) quotedText(quote byte) string {
+func (l *lexer) readQuotedString(quote byte) string {
 	var text []byte
 	for l.pos++; l.peek(0) != quote; {
 		switch c := l.peek(0); {
@@ -200,18 +200,18 @@ func (l *lexer) quotedText(quote byte) string {
 			l.fail("unfinished string")
 		case c == '\\':
 			l.pos++
-			text = l.escape(text)
+			text = l.readEscape(text)
 		default:
 			text = append(text, c)
 			l.pos++
 		}
 	}
 	l.pos++
-	return view(text)
+	return unsafeString(text)
 }
 
 // escape reads what follows a backslash and appends its meaning to text.
-func (l *lexer) escape(text []byte) []byte {
+func (l *lexer) readEscape(text []byte) []byte {
 	c := l.peek(0)
 	if i := strings.IndexByte(`abfnrtv\"'`, c); i >= 0 {
 		l.pos++
@@ -219,7 +219,7 @@ func (l *lexer) escape(text []byte) []byte {
 	}
 	switch {
 	case isNewline(c):
-		l.newline()
+		l.skipNewline()
 		return append(text, '\n')
 	case c == 'z':
 		l.pos++
@@ -227,12 +227,12 @@ func (l *lexer) escape(text []byte) []byte {
 		return text
 	case c == 'x' && isHex(l.peek(1)) && isHex(l.peek(2)):
 		l.pos++
-		return append(text, byte(l.digits(isHex, 16, 2, 0xff)))
+		return append(text, byte(l.readDigits(isHex, 16, 2, 0xff)))
 	case isDigit(c):
-		return append(text, byte(l.digits(isDigit, 10, 3, 0xff)))
+		return append(text, byte(l.readDigits(isDigit, 10, 3, 0xff)))
 	case c == 'u' && l.peek(1) == '{':
 		l.pos += 2
-		if r := rune(l.digits(isHex, 16, 16, utf8.MaxRune)); l.peek(0) == '}' && utf8.ValidRune(r) {
+		if r := rune(l.readDigits(isHex, 16, 16, utf8.MaxRune)); l.peek(0) == '}' && utf8.ValidRune(r) {
 			l.pos++
 			return utf8.AppendRune(text, r)
 		}
@@ -242,7 +242,7 @@ func (l *lexer) escape(text []byte) []byte {
 }
 
 // digits reads a number of at most length digits in an escape sequence.
-func (l *lexer) digits(valid func(byte) bool, base, length int, largest uint64) uint64 {
+func (l *lexer) readDigits(valid func(byte) bool, base, length int, largest uint64) uint64 {
 	start := l.pos
 	for l.pos < start+length && valid(l.peek(0)) {
 		l.pos++

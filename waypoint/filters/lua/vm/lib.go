@@ -41,7 +41,7 @@ func (s *State) openLibraries() {
 	define("io", s.newIOLibrary())
 	define("package", s.newPackageLibrary(loaded))
 	s.typeMeta[KindString] = s.NewTable(0, 1)
-	s.Set(s.typeMeta[KindString], s.events[eventIndex], define("string", s.NewLibrary(stringLibrary())).Value())
+	s.Set(s.typeMeta[KindString], s.eventNames[eventIndex], define("string", s.NewLibrary(stringLibrary())).Value())
 	for _, feature := range unsupportedFunctions() {
 		table := s.globals
 		for _, name := range strings.Fields(feature.names) {
@@ -57,12 +57,12 @@ func (s *State) openLibraries() {
 	}
 }
 
-type unsupported struct{ names, reason string }
+type unsupportedFeature struct{ names, reason string }
 
 // unsupportedFunctions lists LuaJIT's functions that raise an error here. They
 // exist because libraries often store them without ever calling them.
-func unsupportedFunctions() [4]unsupported {
-	return [...]unsupported{
+func unsupportedFunctions() [4]unsupportedFeature {
+	return [...]unsupportedFeature{
 		{
 			"dofile loadfile io.open io.lines io.read io.close io.input io.output io.tmpfile " +
 				"os.remove os.rename os.tmpname",
@@ -111,7 +111,7 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 	s.SetField(pkg, "path", s.String(""))
 	s.SetField(pkg, "cpath", s.String(""))
 	s.SetField(pkg, "config", s.String("/\n;\n?\n!\n-\n"))
-	s.SetField(pkg, "seeall", s.Function(seeAll))
+	s.SetField(pkg, "seeall", s.Function(packageSeeAll))
 	for name, f := range (Library{"new": tableNew, "clear": tableClear}) {
 		s.SetField(preload, "table."+name, s.Function(func(t *Thread) int {
 			t.Push(t.Function(f))
@@ -138,12 +138,12 @@ func (s *State) newPackageLibrary(loaded *Table) *Table {
 		}
 		return t.Return(loaded.Get(name))
 	}, loaded.Value(), preload.Value()))
-	s.SetField(s.globals, "module", s.Function(func(t *Thread) int { return module(t, loaded) }, loaded.Value()))
+	s.SetField(s.globals, "module", s.Function(func(t *Thread) int { return defineModule(t, loaded) }, loaded.Value()))
 	return pkg
 }
 
 // module implements Lua 5.1's module(name, ...).
-func module(t *Thread, loaded *Table) int {
+func defineModule(t *Thread, loaded *Table) int {
 	name := t.CheckString(1)
 	m := loaded.Field(name).Table()
 	if m == nil {
@@ -163,7 +163,7 @@ func module(t *Thread, loaded *Table) int {
 		t.SetField(m, "_NAME", t.String(name))
 		t.SetField(m, "_PACKAGE", t.String(name[:strings.LastIndexByte(name, '.')+1]))
 	}
-	if caller := t.frameAt(1); caller.origin() != nil {
+	if caller := t.frameAt(1); caller.currentPos() != nil {
 		caller.fn.env = m
 	}
 	for i := 2; i <= t.args; i++ {
@@ -172,12 +172,12 @@ func module(t *Thread, loaded *Table) int {
 	return 0
 }
 
-func seeAll(t *Thread) int {
+func packageSeeAll(t *Thread) int {
 	m := t.CheckTable(1)
 	if m.meta == nil {
 		m.meta = t.NewTable(0, 1)
 	}
-	t.Set(m.meta, t.events[eventIndex], t.globals.Value())
+	t.Set(m.meta, t.eventNames[eventIndex], t.globals.Value())
 	return 0
 }
 
@@ -185,11 +185,11 @@ func seeAll(t *Thread) int {
 func (s *State) newIOLibrary() *Table {
 	write := func(first int) Native {
 		return func(t *Thread) int {
-			b := buffer{t: t}
+			b := stringBuilder{t: t}
 			for i := first; i <= t.args; i++ {
 				b.write(t.CheckString(i))
 			}
-			t.print(strings.TrimSuffix(view(b.bytes), "\n"))
+			t.print(strings.TrimSuffix(unsafeString(b.bytes), "\n"))
 			return t.Return(t.Arg(1))
 		}
 	}
@@ -237,24 +237,24 @@ func debugLibrary() Library {
 			}
 			return 0
 		},
-		"getinfo": getInfo, "traceback": traceback,
+		"getinfo": debugGetInfo, "traceback": debugTraceback,
 	}
 }
 
-func getInfo(t *Thread) int {
+func debugGetInfo(t *Thread) int {
 	fn, line := t.Arg(1).function(), -1
 	if fn == nil {
 		f := t.frameAt(t.CheckInt(1))
 		if f == nil {
 			return t.Return(Value{})
 		}
-		if fn = f.fn; f.origin() != nil {
-			line = int(f.origin().line)
+		if fn = f.fn; f.currentPos() != nil {
+			line = int(f.currentPos().line)
 		}
 	}
 	what, source, defined := "C", "[C]", -1
 	if p := fn.proto; p != nil {
-		if what, source, defined = "Lua", p.chunk, p.line; defined == 0 {
+		if what, source, defined = "Lua", p.chunkName, p.line; defined == 0 {
 			what = "main"
 		}
 	}
@@ -269,14 +269,14 @@ func getInfo(t *Thread) int {
 	return 1
 }
 
-func traceback(t *Thread) int {
+func debugTraceback(t *Thread) int {
 	const head, tail = 12, 10 // The levels between these are omitted.
 	of, arg, level := t, 1, 1
 	if other := t.Arg(1).thread(); other != nil {
 		of, arg, level = other, 2, 0
 	}
-	b := buffer{t: t}
-	if message, ok := t.Arg(arg).Text(); ok {
+	b := stringBuilder{t: t}
+	if message, ok := t.Arg(arg).AsString(); ok {
 		b.write(message)
 		b.write("\n")
 	} else if !t.Arg(arg).IsNil() {
@@ -289,7 +289,7 @@ func traceback(t *Thread) int {
 			b.write("\n\t...")
 			level = len(of.frames) - tail
 		}
-		where, name := of.where(level), of.operandName(level+1, 0)
+		where, name := of.positionAt(level), of.operandName(level+1, 0)
 		if where == "" {
 			where = "[C]: "
 		}

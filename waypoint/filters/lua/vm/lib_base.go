@@ -8,18 +8,18 @@ import (
 
 func (s *State) openBase() {
 	s.register(s.globals, Library{
-		"assert": assert, "error": raise, "pcall": pcall, "xpcall": xpcall, "select": selectArgs, "unpack": unpack,
-		"tonumber": toNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
-		"load": load, "loadstring": load, "getfenv": getEnv, "setfenv": setEnv,
+		"assert": baseAssert, "error": baseError, "pcall": pcall, "xpcall": xpcall, "select": selectArgs, "unpack": unpack,
+		"tonumber": baseToNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
+		"load": baseLoad, "loadstring": baseLoad, "getfenv": getEnv, "setfenv": setEnv,
 		"collectgarbage": collectGarbage, "newproxy": newProxy, "print": printValues,
 		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.used >> 10)) },
 		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckAny(1))) },
 		"rawequal": func(t *Thread) int {
-			t.spendOn(t.Arg(1))
+			t.spendOnCompare(t.Arg(1))
 			return t.Return(Bool(rawEqual(t.CheckAny(1), t.CheckAny(2))))
 		},
 		"rawget": func(t *Thread) int {
-			t.spendOn(t.Arg(2))
+			t.spendOnCompare(t.Arg(2))
 			return t.Return(t.CheckTable(1).Get(t.CheckAny(2)))
 		},
 		"rawset": func(t *Thread) int {
@@ -47,7 +47,7 @@ func (s *State) openBase() {
 }
 
 // iteratorFactory returns pairs or ipairs.
-func (s *State) iteratorFactory(e event, iterator, start Value) Value {
+func (s *State) iteratorFactory(e metaEvent, iterator, start Value) Value {
 	return s.Function(func(t *Thread) int {
 		handler := t.metamethod(t.Arg(1), e)
 		if handler.IsNil() {
@@ -55,12 +55,12 @@ func (s *State) iteratorFactory(e event, iterator, start Value) Value {
 		}
 		// The metamethod takes the place of this call, and returns its results.
 		f, object := *t.frameAt(0), t.Arg(1)
-		t.descend()
+		t.incDepth()
 		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.slot)
 		t.Return(handler, object)
-		t.enter(int(f.slot), 1, f.results)
-		t.ascend()
-		return pending
+		t.enterCall(int(f.slot), 1, f.results)
+		t.decDepth()
+		return resultsPending
 	}, iterator)
 }
 
@@ -82,7 +82,7 @@ func nextElement(t *Thread) int {
 	return 0
 }
 
-func assert(t *Thread) int {
+func baseAssert(t *Thread) int {
 	switch {
 	case t.CheckAny(1).Truthy():
 		return t.args
@@ -93,16 +93,16 @@ func assert(t *Thread) int {
 	return 0
 }
 
-func raise(t *Thread) int {
+func baseError(t *Thread) int {
 	t.raiseAt(t.Arg(1), t.OptInt(2, 1))
 	return 0
 }
 
 // raiseAt raises v. A message gets the position of a level of the stack.
 func (t *Thread) raiseAt(v Value, level int) {
-	if text, ok := v.Text(); ok && level > 0 {
-		b := buffer{t: t}
-		b.write(t.where(level))
+	if text, ok := v.AsString(); ok && level > 0 {
+		b := stringBuilder{t: t}
+		b.write(t.positionAt(level))
 		b.write(text)
 		v = b.finish()
 	}
@@ -111,23 +111,23 @@ func (t *Thread) raiseAt(v Value, level int) {
 
 func pcall(t *Thread) int {
 	t.CheckAny(1)
-	return t.protect(byPcall, t.base)
+	return t.protectedCall(byPcall, t.base)
 }
 
 func xpcall(t *Thread) int {
-	t.check(2, KindFunction)
+	t.checkKind(2, KindFunction)
 	t.stack[t.base], t.stack[t.base+1] = t.Arg(2), t.Arg(1)
-	return t.protect(byXpcall, t.base+1)
+	return t.protectedCall(byXpcall, t.base+1)
 }
 
 // protect marks the running Native's frame as one that catches errors, and
 // starts the call of the function at slot.
-func (t *Thread) protect(how protection, slot int) int {
-	t.descend() // pcall(pcall, pcall, ...) recurses in Go.
+func (t *Thread) protectedCall(how protection, slot int) int {
+	t.incDepth() // pcall(pcall, pcall, ...) recurses in Go.
 	t.frameAt(0).protection = how
-	t.enter(slot, t.top-slot-1, destination{at: int32(slot), want: allResults, then: thenSucceed})
-	t.ascend()
-	return pending
+	t.enterCall(slot, t.top-slot-1, resultTarget{at: int32(slot), want: allResults, then: thenSucceed})
+	t.decDepth()
+	return resultsPending
 }
 
 func selectArgs(t *Thread) int {
@@ -154,14 +154,14 @@ func unpack(t *Thread) int {
 	if n > maxResults {
 		t.Errorf("too many results to unpack")
 	}
-	t.Spend(n)
+	t.SpendSteps(n)
 	for i := range n {
 		t.Push(table.Get(Int(first + i)))
 	}
 	return n
 }
 
-func toNumber(t *Thread) int {
+func baseToNumber(t *Thread) int {
 	base := t.OptInt(2, 10)
 	if base == 10 {
 		if n, ok := t.toNumber(t.CheckAny(1)); ok {
@@ -173,13 +173,13 @@ func toNumber(t *Thread) int {
 	if base < 2 || base > 36 {
 		t.ArgError(2, "base out of range")
 	}
-	t.Spend(len(text))
+	t.SpendSteps(len(text))
 	text, _, _ = strings.Cut(text, "\x00") // LuaJIT reads a C string here.
-	digits, negative := strings.CutPrefix(strings.Trim(text, spaces), "-")
+	digits, negative := strings.CutPrefix(strings.Trim(text, spaceChars), "-")
 	if !negative {
 		digits = strings.TrimPrefix(digits, "+")
 	}
-	if base == 16 && len(digits) > 2 && digits[0] == '0' && lower(digits[1]) == 'x' {
+	if base == 16 && len(digits) > 2 && digits[0] == '0' && toLowerASCII(digits[1]) == 'x' {
 		digits = digits[2:]
 	}
 	// As with C's strtoul, a number that is too large becomes the largest one.
@@ -206,7 +206,7 @@ func (t *Thread) toString(v Value) Value {
 	if handler := t.metamethod(v, eventToString); !handler.IsNil() {
 		return t.Call(handler, v)
 	}
-	t.Spend(20)
+	t.SpendSteps(20)
 	switch v.Kind() {
 	case KindNil:
 		return t.String("nil")
@@ -219,8 +219,8 @@ func (t *Thread) toString(v Value) Value {
 }
 
 // display returns the text of v for print and string.format.
-func (t *Thread) display(v Value) string {
-	text, ok := t.toString(v).Text()
+func (t *Thread) displayString(v Value) string {
+	text, ok := t.toString(v).AsString()
 	if !ok {
 		t.Errorf("'__tostring' must return a string")
 	}
@@ -228,14 +228,14 @@ func (t *Thread) display(v Value) string {
 }
 
 func printValues(t *Thread) int {
-	b := buffer{t: t}
+	b := stringBuilder{t: t}
 	for i := 1; i <= t.args; i++ {
 		if i > 1 {
 			b.write("\t")
 		}
-		b.write(t.display(t.Arg(i)))
+		b.write(t.displayString(t.Arg(i)))
 	}
-	t.print(view(b.bytes))
+	t.print(unsafeString(b.bytes))
 	return 0
 }
 
@@ -260,17 +260,17 @@ func setMetatable(t *Thread) int {
 }
 
 // load implements load and loadstring: (source or reader, name, mode, env).
-func load(t *Thread) int {
-	source, isText := t.Arg(1).Text()
+func baseLoad(t *Thread) int {
+	source, isText := t.Arg(1).AsString()
 	name := t.OptString(2, source)
 	if !isText {
-		t.check(1, KindFunction)
+		t.checkKind(1, KindFunction)
 		name = t.OptString(2, "=(load)")
 	}
 	reader, env := t.Arg(1), t.Arg(4).Table()
 	// Compiling in a call of its own turns a syntax error into a result.
-	frames, top, nested, depth := len(t.frames), t.top, t.nested, t.depth
-	fn, err := t.try(t.Function(func(t *Thread) int {
+	frames, top, nested, depth := len(t.frames), t.top, t.nativeCalls, t.depth
+	fn, err := t.tryCall(t.Function(func(t *Thread) int {
 		if !isText {
 			source = readSource(t, reader)
 		}
@@ -280,7 +280,7 @@ func load(t *Thread) int {
 	case err != nil && err.Aborted != nil:
 		panic(err)
 	case err != nil:
-		t.frames, t.top, t.nested, t.depth = t.frames[:frames], top, nested, depth
+		t.frames, t.top, t.nativeCalls, t.depth = t.frames[:frames], top, nested, depth
 		return t.Return(Value{}, err.value)
 	case env != nil:
 		fn.function().env = env
@@ -289,17 +289,17 @@ func load(t *Thread) int {
 }
 
 func readSource(t *Thread, reader Value) string {
-	b := buffer{t: t}
+	b := stringBuilder{t: t}
 	for {
 		v := t.Call(reader)
-		piece, ok := v.Text()
+		chunk, ok := v.AsString()
 		if !ok && !v.IsNil() {
 			t.Errorf("reader function must return a string")
 		}
-		if piece == "" {
-			return view(b.bytes)
+		if chunk == "" {
+			return unsafeString(b.bytes)
 		}
-		b.write(piece)
+		b.write(chunk)
 	}
 }
 
@@ -360,11 +360,11 @@ func setEnv(t *Thread) int {
 func collectGarbage(t *Thread) int {
 	switch option := t.OptString(1, "collect"); option {
 	case "collect":
-		t.makeRoom(0)
+		t.remeasureAndReserve(0)
 	case "count":
 		return t.Return(Number(float64(t.used) / 1024))
 	case "step":
-		t.makeRoom(0)
+		t.remeasureAndReserve(0)
 		return t.Return(Bool(true))
 	case "isrunning":
 		return t.Return(Bool(true))
@@ -376,16 +376,16 @@ func collectGarbage(t *Thread) int {
 }
 
 // proxy is the data of a userdata object that newproxy has created.
-type proxy struct{}
+type proxyData struct{}
 
 func newProxy(t *Thread) int {
 	var meta *Table
-	if u := t.Arg(1).Userdata(); u != nil && u.Data == (proxy{}) {
+	if u := t.Arg(1).Userdata(); u != nil && u.Data == (proxyData{}) {
 		meta = u.Meta
 	} else if t.Arg(1).Kind() == KindTrue {
 		meta = t.NewTable(0, 0)
 	} else if t.Arg(1).Truthy() {
 		t.ArgError(1, "boolean or proxy expected")
 	}
-	return t.Return(t.NewUserdata(proxy{}, meta, 0).Value())
+	return t.Return(t.NewUserdata(proxyData{}, meta, 0).Value())
 }

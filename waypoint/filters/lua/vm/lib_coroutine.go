@@ -4,7 +4,7 @@ func coroutineLibrary() Library {
 	return Library{
 		"create": func(t *Thread) int { return t.Return(newCoroutine(t).value()) },
 		"resume": func(t *Thread) int {
-			co := t.check(1, KindThread).thread()
+			co := t.checkKind(1, KindThread).thread()
 			t.Push(Bool(true))
 			n, err := t.resumeCoroutine(co, 2)
 			if err != nil {
@@ -20,28 +20,28 @@ func coroutineLibrary() Library {
 					return n
 				}
 				if s := err.value.str(); s != nil {
-					err.value = t.String(t.where(1) + s.text)
+					err.value = t.String(t.positionAt(1) + s.text)
 				}
 				panic(err)
 			}, co.value()))
 		},
 		"yield":       func(t *Thread) int { return t.Yield(t.args) },
-		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nested == 0)) },
+		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nativeCalls == 0)) },
 		"running": func(t *Thread) int {
 			t.exposed = true
 			return t.Return(t.value(), Bool(false))
 		},
 		"status": func(t *Thread) int {
-			status := t.check(1, KindThread).thread().status
+			status := t.checkKind(1, KindThread).thread().status
 			return t.Return(t.String([...]string{"suspended", "running", "normal", "dead"}[status]))
 		},
 	}
 }
 
 func newCoroutine(t *Thread) *Thread {
-	fn := t.check(1, KindFunction)
+	fn := t.checkKind(1, KindFunction)
 	t.alloc(threadSize)
-	t.Spend(50)
+	t.SpendSteps(50)
 	co := &Thread{State: t.State}
 	co.Push(fn)
 	return co
@@ -51,28 +51,28 @@ func newCoroutine(t *Thread) *Thread {
 // It pushes the values that co yields or returns, and returns their number.
 func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
 	switch {
-	case co.status == dead:
+	case co.status == statusDead:
 		return 0, &Error{value: t.String("cannot resume dead coroutine")}
-	case co.status != suspended || co.IsTask(): // Only the host resumes a task.
+	case co.status != statusSuspended || co.IsTask(): // Only the host resumes a task.
 		return 0, &Error{value: t.String("cannot resume running coroutine")}
 	}
 	args := t.stack[t.base+first-1 : t.base+t.args]
-	t.descend()
-	co.task, t.status = t.task, normal
+	t.incDepth()
+	co.task, t.status = t.task, statusNormal
 	err := co.resume(func() { co.Return(args...) })
-	co.task, t.status = nil, running
-	t.ascend()
+	co.task, t.status = nil, statusRunning
+	t.decDepth()
 	if err != nil {
 		if err.Aborted != nil {
-			if err.where == "" {
-				err.where = co.position()
+			if err.position == "" {
+				err.position = co.position()
 			}
 			panic(err)
 		}
 		return 0, err
 	}
-	results := co.stack[co.top-co.yielded : co.top]
-	t.Spend((len(args) + len(results)) / 4)
+	results := co.stack[co.top-co.yieldCount : co.top]
+	t.SpendSteps((len(args) + len(results)) / 4)
 	n := t.Return(results...)
 	co.top -= n
 	return n, nil

@@ -8,17 +8,17 @@ import (
 )
 
 // conversion is a conversion specification of string.format, such as "%-5.2f".
-type conversion struct {
+type formatSpec struct {
 	flags     string
 	width     int
 	precision int // -1 if there is none
 	verb      byte
 }
 
-func (c conversion) has(flag string) bool { return strings.Contains(c.flags, flag) }
+func (c formatSpec) hasFlag(flag string) bool { return strings.Contains(c.flags, flag) }
 
 // parseConversion parses what follows a percent sign, and returns its length.
-func parseConversion(text string) (c conversion, length int) {
+func parseFormatSpec(text string) (c formatSpec, length int) {
 	length = len(text) - len(strings.TrimLeft(text, "-+ #0"))
 	c.flags, c.precision = text[:length], -1
 	number := func() (n int) {
@@ -39,14 +39,14 @@ func parseConversion(text string) (c conversion, length int) {
 }
 
 func stringFormat(t *Thread) int {
-	out, arg := buffer{t: t}, 1
+	out, arg := stringBuilder{t: t}, 1
 	for rest := t.CheckString(1); ; {
 		plain, after, found := strings.Cut(rest, "%")
 		if out.write(plain); !found {
 			return t.Return(out.finish())
 		}
-		c, length := parseConversion(after)
-		t.Spend(20 + length)
+		c, length := parseFormatSpec(after)
+		t.SpendSteps(20 + length)
 		switch rest = after[length:]; {
 		case c.verb == '%' && length == 1:
 			out.write("%")
@@ -60,39 +60,39 @@ func stringFormat(t *Thread) int {
 }
 
 // write formats argument number arg.
-func (c conversion) write(out *buffer, arg int) {
+func (c formatSpec) write(out *stringBuilder, arg int) {
 	t := out.t
 	if arg > t.args {
 		t.ArgError(arg, "no value")
 	}
 	switch c.verb {
 	case 'q':
-		quote(out, t.display(t.Arg(arg)))
+		writeQuoted(out, t.displayString(t.Arg(arg)))
 	case 's':
-		text := t.display(t.Arg(arg))
+		text := t.displayString(t.Arg(arg))
 		if c.precision >= 0 {
 			text = text[:min(len(text), c.precision)]
 		}
-		c.pad(out, "", text, false)
+		c.writePadded(out, "", text, false)
 	case 'c':
-		c.pad(out, "", string([]byte{byte(t.CheckInt(arg))}), false)
+		c.writePadded(out, "", string([]byte{byte(t.CheckInt(arg))}), false)
 	case 'd', 'i', 'u', 'o', 'x', 'X':
 		c.writeInteger(out, t.CheckNumber(arg))
 	default:
-		t.Spend(50)
+		t.SpendSteps(50)
 		c.writeFloat(out, t.CheckNumber(arg))
 	}
 }
 
 // pad writes prefix and text, padded to the width. Zeros go between the two.
-func (c conversion) pad(out *buffer, prefix, text string, zeros bool) {
+func (c formatSpec) writePadded(out *stringBuilder, prefix, text string, zeros bool) {
 	missing := max(c.width-len(prefix)-len(text), 0)
 	switch {
-	case c.has("-"):
+	case c.hasFlag("-"):
 		out.write(prefix)
 		out.write(text)
 		out.write(strings.Repeat(" ", missing))
-	case zeros && c.has("0"):
+	case zeros && c.hasFlag("0"):
 		out.write(prefix + strings.Repeat("0", missing) + text)
 	default:
 		out.write(strings.Repeat(" ", missing) + prefix)
@@ -100,19 +100,19 @@ func (c conversion) pad(out *buffer, prefix, text string, zeros bool) {
 	}
 }
 
-func (c conversion) sign(negative bool) string {
+func (c formatSpec) sign(negative bool) string {
 	switch {
 	case negative:
 		return "-"
-	case c.has("+"):
+	case c.hasFlag("+"):
 		return "+"
-	case c.has(" "):
+	case c.hasFlag(" "):
 		return " "
 	}
 	return ""
 }
 
-func (c conversion) writeInteger(out *buffer, n float64) {
+func (c formatSpec) writeInteger(out *stringBuilder, n float64) {
 	signed := c.verb == 'd' || c.verb == 'i'
 	bits := uint64(1 << 63) // the result of an overflow on x86-64
 	if math.Abs(n) < 1<<63 {
@@ -129,7 +129,7 @@ func (c conversion) writeInteger(out *buffer, n float64) {
 	case 'o':
 		base = 8
 	case 'x', 'X':
-		if base = 16; c.has("#") && bits != 0 {
+		if base = 16; c.hasFlag("#") && bits != 0 {
 			prefix = "0" + string(c.verb)
 		}
 	}
@@ -140,39 +140,39 @@ func (c conversion) writeInteger(out *buffer, n float64) {
 	if bits == 0 && c.precision == 0 {
 		digits = ""
 	}
-	if c.verb == 'o' && c.has("#") && digits != "0" {
+	if c.verb == 'o' && c.hasFlag("#") && digits != "0" {
 		digits = "0" + digits
 	}
-	c.pad(out, prefix, strings.Repeat("0", max(c.precision-len(digits), 0))+digits, c.precision < 0)
+	c.writePadded(out, prefix, strings.Repeat("0", max(c.precision-len(digits), 0))+digits, c.precision < 0)
 }
 
-func (c conversion) writeFloat(out *buffer, n float64) {
+func (c formatSpec) writeFloat(out *stringBuilder, n float64) {
 	prefix, finite := c.sign(math.Signbit(n)), !math.IsInf(n, 0) && !math.IsNaN(n)
 	var text string
 	switch n = math.Abs(n); {
 	case math.IsNaN(n):
 		prefix, text = "", "nan"
-		if c.has(" ") {
+		if c.hasFlag(" ") {
 			prefix = " "
 		}
 	case !finite:
 		text = "inf"
-	case lower(c.verb) == 'a':
+	case toLowerASCII(c.verb) == 'a':
 		mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(n, 'x', c.precision, 64), "p")
 		prefix += "0x"
 		text = mantissa[2:] + "p" + exponent[:1] + cmp.Or(strings.TrimLeft(exponent[1:], "0"), "0")
 	default:
-		text = c.decimal(n)
+		text = c.formatDecimal(n)
 	}
-	if c.verb != lower(c.verb) {
+	if c.verb != toLowerASCII(c.verb) {
 		prefix, text = strings.ToUpper(prefix), strings.ToUpper(text)
 	}
-	c.pad(out, prefix, text, finite)
+	c.writePadded(out, prefix, text, finite)
 }
 
 // decimal formats a finite, non-negative number for %e, %f or %g.
-func (c conversion) decimal(n float64) string {
-	verb, precision := lower(c.verb), c.precision
+func (c formatSpec) formatDecimal(n float64) string {
+	verb, precision := toLowerASCII(c.verb), c.precision
 	if precision < 0 {
 		precision = 6
 	}
@@ -193,20 +193,20 @@ func (c conversion) decimal(n float64) string {
 		if e, _ := strconv.Atoi(exponent[1:]); e >= -4 && e < precision {
 			mantissa, exponent = format('f', precision-1-e)
 		}
-		if strings.Contains(mantissa, ".") && !c.has("#") {
+		if strings.Contains(mantissa, ".") && !c.hasFlag("#") {
 			mantissa = strings.TrimSuffix(strings.TrimRight(mantissa, "0"), ".")
 		}
 	} else {
 		mantissa, exponent = format(verb, precision)
 	}
-	if c.has("#") && !strings.Contains(mantissa, ".") {
+	if c.hasFlag("#") && !strings.Contains(mantissa, ".") {
 		mantissa += "."
 	}
 	return mantissa + exponent
 }
 
 // quote writes text as a Lua string literal.
-func quote(out *buffer, text string) {
+func writeQuoted(out *stringBuilder, text string) {
 	out.write(`"`)
 	for i := range len(text) {
 		switch c := text[i]; {

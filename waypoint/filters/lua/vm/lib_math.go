@@ -26,8 +26,8 @@ func (s *State) newMathLibrary() *Table {
 			fraction, exponent := math.Frexp(t.CheckNumber(1))
 			return t.Return(Number(fraction), Int(exponent))
 		},
-		"min": extreme(func(best, x float64) bool { return best < x }),
-		"max": extreme(func(best, x float64) bool { return best > x }),
+		"min": minMaxFunc(func(best, x float64) bool { return best < x }),
+		"max": minMaxFunc(func(best, x float64) bool { return best > x }),
 		"random": func(t *Thread) int {
 			r := rand.New(t.random).Float64()
 			switch t.args {
@@ -59,7 +59,7 @@ func (s *State) newMathLibrary() *Table {
 		"ldexp": func(x, y float64) float64 { return math.Ldexp(x, toInt(y)) },
 	} {
 		library[name] = func(t *Thread) int {
-			t.Spend(20)
+			t.SpendSteps(20)
 			return t.Return(Number(f(t.CheckNumber(1), t.CheckNumber(2))))
 		}
 	}
@@ -82,9 +82,9 @@ func log10(x float64) float64 {
 
 // extreme returns math.min or math.max. keep reports whether the best value so
 // far remains the best.
-func extreme(keep func(best, x float64) bool) Native {
+func minMaxFunc(keep func(best, x float64) bool) Native {
 	return func(t *Thread) int {
-		t.Spend(t.args)
+		t.SpendSteps(t.args)
 		best := t.CheckNumber(1)
 		for i := 2; i <= t.args; i++ {
 			if x := t.CheckNumber(i); !keep(best, x) {
@@ -112,7 +112,7 @@ func bitLibrary() Library {
 	}
 	fold := func(f func(x, y uint32) uint32) Native {
 		return func(t *Thread) int {
-			t.Spend(t.args / 4)
+			t.SpendSteps(t.args / 4)
 			v := checkBits(t, 1)
 			for i := 2; i <= t.args; i++ {
 				v = f(v, checkBits(t, i))
@@ -138,7 +138,7 @@ func bitLibrary() Library {
 				format, digits = "%0*X", -digits
 			}
 			digits = min(digits, 254)
-			t.Spend(20)
+			t.SpendSteps(20)
 			text := fmt.Sprintf(format, digits, x)
 			return t.Return(t.String(text[len(text)-digits:]))
 		},

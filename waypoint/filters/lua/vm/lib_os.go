@@ -80,14 +80,14 @@ func osDate(t *Thread) int {
 		t.SetField(table, "isdst", Bool(when.IsDST()))
 		return 1
 	}
-	b := buffer{t: t}
+	b := stringBuilder{t: t}
 	for i := 0; i < len(format); i++ {
 		if format[i] != '%' || i+1 == len(format) {
 			b.write(format[i : i+1])
 			continue
 		}
 		i++
-		t.Spend(30)
+		t.SpendSteps(30)
 		b.write(formatTime(when, format[i]))
 	}
 	return t.Return(b.finish())

@@ -10,11 +10,11 @@ func stringLibrary() Library {
 	transform := func(change func([]byte)) Native {
 		return func(t *Thread) int {
 			text := t.CheckString(1)
-			t.Spend(len(text) / 4)
+			t.SpendSteps(len(text) / 4)
 			b := t.allocBytes(len(text))
 			copy(b, text)
 			change(b)
-			return t.Return(ownString(b))
+			return t.Return(adoptString(b))
 		}
 	}
 	each := func(change func(byte) byte) Native {
@@ -27,7 +27,7 @@ func stringLibrary() Library {
 	return Library{
 		"sub": stringSub, "byte": stringByte, "char": stringChar, "rep": stringRep, "format": stringFormat,
 		"gmatch": stringGmatch, "gsub": stringGsub,
-		"lower": each(lower), "upper": each(upper), "reverse": transform(slices.Reverse[[]byte]),
+		"lower": each(toLowerASCII), "upper": each(toUpperASCII), "reverse": transform(slices.Reverse[[]byte]),
 		"len":   func(t *Thread) int { return t.Return(Int(len(t.CheckString(1)))) },
 		"find":  func(t *Thread) int { return stringFind(t, true) },
 		"match": func(t *Thread) int { return stringFind(t, false) },
@@ -59,7 +59,7 @@ func stringByte(t *Thread) int {
 	if len(text) > maxResults {
 		t.Errorf("string slice too long")
 	}
-	t.Spend(len(text))
+	t.SpendSteps(len(text))
 	for i := range len(text) {
 		t.Push(Int(int(text[i])))
 	}
@@ -67,7 +67,7 @@ func stringByte(t *Thread) int {
 }
 
 func stringChar(t *Thread) int {
-	t.Spend(t.args)
+	t.SpendSteps(t.args)
 	b := make([]byte, t.args)
 	for i := range b {
 		c := t.CheckInt(i + 1)
@@ -90,7 +90,7 @@ func stringRep(t *Thread) int {
 	for done < len(b) {
 		done += copy(b[done:], b[:done])
 	}
-	return t.Return(ownString(b))
+	return t.Return(adoptString(b))
 }
 
 // stringFind implements string.find if positions is true, and else string.match.
@@ -100,8 +100,8 @@ func stringFind(t *Thread, positions bool) int {
 		from += len(text) + 1
 	}
 	from, end := max(from-1, 0), noMatch
-	p := matcher{t: t, text: text}
-	t.Spend(len(pattern) / 8)
+	p := patternMatcher{t: t, text: text}
+	t.SpendSteps(len(pattern) / 8)
 	switch {
 	case from > len(text):
 	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecials)):
@@ -120,21 +120,21 @@ func stringFind(t *Thread, positions bool) int {
 	case end == noMatch:
 		return t.Return(Value{})
 	case positions:
-		return t.Return(Int(from+1), Int(end)) + p.push(p.open, from, end)
+		return t.Return(Int(from+1), Int(end)) + p.pushCaptures(p.captureCount, from, end)
 	}
-	return p.push(max(p.open, 1), from, end)
+	return p.pushCaptures(max(p.captureCount, 1), from, end)
 }
 
 func stringGmatch(t *Thread) int {
 	text, pattern, next := t.CheckString(1), t.CheckString(2), 0
 	return t.Return(t.Function(func(t *Thread) int {
-		p := matcher{t: t, text: text, pattern: pattern}
+		p := patternMatcher{t: t, text: text, pattern: pattern}
 		from, end := p.search(next, false)
 		if end == noMatch {
 			return 0
 		}
 		next = max(end, from+1) // An empty match advances by one byte.
-		return p.push(max(p.open, 1), from, end)
+		return p.pushCaptures(max(p.captureCount, 1), from, end)
 	}, t.Arg(1), t.Arg(2)))
 }
 
@@ -142,10 +142,10 @@ func stringGsub(t *Thread) int {
 	text := t.CheckString(1)
 	pattern, anchored := strings.CutPrefix(t.CheckString(2), "^")
 	replacement, limit := t.Arg(3), t.OptInt(4, len(text)+1)
-	if !isText(replacement) && replacement.Table() == nil && replacement.function() == nil {
+	if !isStringOrNumber(replacement) && replacement.Table() == nil && replacement.function() == nil {
 		t.ArgError(3, "string/function/table expected")
 	}
-	p, out := matcher{t: t, text: text, pattern: pattern}, buffer{t: t}
+	p, out := patternMatcher{t: t, text: text, pattern: pattern}, stringBuilder{t: t}
 	n, copied := 0, 0
 	for next := 0; n < limit && (n == 0 || !anchored); n++ {
 		from, end := p.search(next, anchored)
@@ -153,7 +153,7 @@ func stringGsub(t *Thread) int {
 			break
 		}
 		out.write(text[copied:from])
-		p.replace(&out, replacement, from, end)
+		p.writeReplacement(&out, replacement, from, end)
 		copied, next = end, max(end, from+1)
 	}
 	if n == 0 && t.Arg(1).str() != nil {
@@ -164,7 +164,7 @@ func stringGsub(t *Thread) int {
 }
 
 // replace writes the replacement for the match from from to end.
-func (p *matcher) replace(out *buffer, replacement Value, from, end int) {
+func (p *patternMatcher) writeReplacement(out *stringBuilder, replacement Value, from, end int) {
 	t := p.t
 	var v Value
 	switch replacement.Kind() {
@@ -173,17 +173,17 @@ func (p *matcher) replace(out *buffer, replacement Value, from, end int) {
 	case KindFunction:
 		slot := t.top
 		t.Push(replacement)
-		p.push(max(p.open, 1), from, end)
+		p.pushCaptures(max(p.captureCount, 1), from, end)
 		var err *Error
-		if v, err = t.tryPushed(slot); err != nil {
+		if v, err = t.tryCallPushed(slot); err != nil {
 			panic(err)
 		}
 	default:
-		template, _ := replacement.Text()
-		p.expand(out, template, from, end)
+		template, _ := replacement.AsString()
+		p.expandTemplate(out, template, from, end)
 		return
 	}
-	text, ok := v.Text()
+	text, ok := v.AsString()
 	if !v.Truthy() {
 		text = p.text[from:end]
 	} else if !ok {
@@ -194,7 +194,7 @@ func (p *matcher) replace(out *buffer, replacement Value, from, end int) {
 
 // expand writes a template in which %1 to %9 stand for captures, and %0 for the
 // whole match.
-func (p *matcher) expand(out *buffer, template string, from, end int) {
+func (p *patternMatcher) expandTemplate(out *stringBuilder, template string, from, end int) {
 	for {
 		plain, rest, found := strings.Cut(template, "%")
 		out.write(plain)
@@ -207,7 +207,7 @@ func (p *matcher) expand(out *buffer, template string, from, end int) {
 		case rest[0] == '0':
 			out.write(p.text[from:end])
 		case isDigit(rest[0]):
-			text, _ := p.capture(int(rest[0]-'1'), from, end).Text()
+			text, _ := p.capture(int(rest[0]-'1'), from, end).AsString()
 			out.write(text)
 		default:
 			out.write(rest[:1])

@@ -14,7 +14,7 @@ func tableLibrary() Library {
 		},
 		"maxn": func(t *Thread) int {
 			table := t.CheckTable(1)
-			t.Spend(len(table.entries))
+			t.SpendSteps(len(table.entries))
 			n := float64(table.Len())
 			for _, e := range table.entries {
 				if e.key.isNumber() && !e.value.IsNil() {
@@ -24,7 +24,7 @@ func tableLibrary() Library {
 			return t.Return(Number(n))
 		},
 		"foreach": func(t *Thread) int {
-			table, fn := t.CheckTable(1), t.check(2, KindFunction)
+			table, fn := t.CheckTable(1), t.checkKind(2, KindFunction)
 			for k, v := t.Next(table, Value{}); !k.IsNil(); k, v = t.Next(table, k) {
 				if result := t.Call(fn, k, v); !result.IsNil() {
 					return t.Return(result)
@@ -33,7 +33,7 @@ func tableLibrary() Library {
 			return 0
 		},
 		"foreachi": func(t *Thread) int {
-			table, fn := t.CheckTable(1), t.check(2, KindFunction)
+			table, fn := t.CheckTable(1), t.checkKind(2, KindFunction)
 			for i := range table.Len() {
 				if result := t.Call(fn, Int(i+1), table.Get(Int(i+1))); !result.IsNil() {
 					return t.Return(result)
@@ -50,7 +50,7 @@ func tableNew(t *Thread) int {
 
 func tableClear(t *Thread) int {
 	table := t.CheckTable(1)
-	table.array, table.entries, table.index, table.numeric = nil, nil, nil, 0
+	table.array, table.entries, table.index, table.numericKeys = nil, nil, nil, 0
 	return 0
 }
 
@@ -72,7 +72,7 @@ func tableInsert(t *Thread) int {
 		copy(table.array[position:n], table.array[position-1:])
 	} else { // The keys are not all in the array.
 		for i := n; i >= position; i-- {
-			t.Spend(4)
+			t.SpendSteps(4)
 			t.Set(table, Int(i+1), table.Get(Int(i)))
 		}
 	}
@@ -96,10 +96,10 @@ func tableRemove(t *Thread) int {
 
 func tableConcat(t *Thread) int {
 	table, separator := t.CheckTable(1), t.OptString(2, "")
-	b := buffer{t: t}
+	b := stringBuilder{t: t}
 	for i, last := t.OptInt(3, 1), t.OptInt(4, table.Len()); i <= last; i++ {
 		v := table.Get(Int(i))
-		text, ok := v.Text()
+		text, ok := v.AsString()
 		if !ok {
 			t.Errorf("invalid value (%s) at index %d in table for 'concat'", v.Kind(), i)
 		}
@@ -122,7 +122,7 @@ func tableMove(t *Thread) int {
 		if backward {
 			offset = last - first - i
 		}
-		t.Spend(4)
+		t.SpendSteps(4)
 		t.Set(to, Int(at+offset), from.Get(Int(first+offset)))
 	}
 	return t.Return(to.Value())
@@ -131,39 +131,39 @@ func tableMove(t *Thread) int {
 // sorter is a quicksort with a median-of-three pivot. Lua's sort is not stable,
 // so it makes the same comparisons as LuaJIT's in order to leave equal elements
 // in the same order.
-type sorter struct {
-	t     *Thread
-	table *Table
-	order Value // the comparison function, or nil
+type tableSorter struct {
+	t        *Thread
+	table    *Table
+	lessFunc Value // the comparison function, or nil
 }
 
 func tableSort(t *Thread) int {
-	s := sorter{t: t, table: t.CheckTable(1)}
+	s := tableSorter{t: t, table: t.CheckTable(1)}
 	if !t.Arg(2).IsNil() {
-		s.order = t.check(2, KindFunction)
+		s.lessFunc = t.checkKind(2, KindFunction)
 	}
 	s.sort(1, s.table.Len())
 	return 0
 }
 
-func (s sorter) at(i int) Value { return s.table.Get(Int(i)) }
+func (s tableSorter) at(i int) Value { return s.table.Get(Int(i)) }
 
-func (s sorter) swap(i, j int) {
+func (s tableSorter) swap(i, j int) {
 	a, b := s.at(i), s.at(j)
 	s.t.Set(s.table, Int(i), b)
 	s.t.Set(s.table, Int(j), a)
 }
 
-func (s sorter) less(a, b Value) bool {
-	if s.order.IsNil() {
-		s.t.Spend(4)
+func (s tableSorter) less(a, b Value) bool {
+	if s.lessFunc.IsNil() {
+		s.t.SpendSteps(4)
 		return s.t.less(a, b)
 	}
-	return s.t.Call(s.order, a, b).Truthy()
+	return s.t.Call(s.lessFunc, a, b).Truthy()
 }
 
 // sort sorts the elements lo to hi. It recurses only into the smaller part.
-func (s sorter) sort(lo, hi int) {
+func (s tableSorter) sort(lo, hi int) {
 	for lo < hi {
 		if s.less(s.at(hi), s.at(lo)) {
 			s.swap(lo, hi)
@@ -192,7 +192,7 @@ func (s sorter) sort(lo, hi int) {
 }
 
 // partition moves the pivot from hi-1 to its final position and returns that.
-func (s sorter) partition(lo, hi int) int {
+func (s tableSorter) partition(lo, hi int) int {
 	pivot := s.at(hi - 1)
 	for i, j := lo, hi-1; ; s.swap(i, j) {
 		for i++; s.less(s.at(i), pivot); i++ {

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	programs  = flag.Uint64("programs", 1000, "how many generated programs to compare with LuaJIT")
-	firstSeed = flag.Uint64("seed", 1, "seed of the first program")
+	programCount = flag.Uint64("programs", 1000, "how many generated programs to compare with LuaJIT")
+	firstSeed    = flag.Uint64("seed", 1, "seed of the first program")
 )
 
 // luajitMain runs the programs on standard input, which end with a form feed.
@@ -23,10 +23,10 @@ for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`
 
 func TestSameAsLuaJIT(t *testing.T) {
 	const batch = 250
-	for first, end := *firstSeed, *firstSeed+*programs; first < end && !t.Failed(); first += batch {
+	for first, end := *firstSeed, *firstSeed+*programCount; first < end && !t.Failed(); first += batch {
 		var sources []string
 		for seed := first; seed < min(first+batch, end); seed++ {
-			sources = append(sources, generate(seed))
+			sources = append(sources, generateProgram(seed))
 		}
 		luajit := exec.CommandContext(t.Context(), "luajit", "-joff", "-e", luajitMain)
 		luajit.Stdin, luajit.Stderr = strings.NewReader(strings.Join(sources, "\f")+"\f"), os.Stderr
@@ -41,7 +41,7 @@ func TestSameAsLuaJIT(t *testing.T) {
 			}
 			if got := runGenerated(t, source); got != results[i] {
 				t.Errorf("seed %d: %s", first+uint64(i), firstDifference(got, results[i]))
-				if *programs == 1 {
+				if *programCount == 1 {
 					t.Log("\n" + source)
 				}
 			}

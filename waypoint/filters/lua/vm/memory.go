@@ -23,12 +23,12 @@ type Budget interface {
 // The sizes of objects in bytes, without their variable parts.
 const (
 	valueSize    = int(unsafe.Sizeof(Value{}))
-	stringSize   = int(unsafe.Sizeof(str{}))
+	stringSize   = int(unsafe.Sizeof(luaString{}))
 	tableSize    = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
-	entrySize    = int(unsafe.Sizeof(entry{}))
+	entrySize    = int(unsafe.Sizeof(tableEntry{}))
 	functionSize = int(unsafe.Sizeof(function{})) + 8
 	nativeSize   = 32 // an estimate for the Go closure
-	cellSize     = int(unsafe.Sizeof(cell{}))
+	cellSize     = int(unsafe.Sizeof(upvalueCell{}))
 	userdataSize = int(unsafe.Sizeof(Userdata{})) + 8
 	threadSize   = int(unsafe.Sizeof(Thread{}))
 	frameSize    = int(unsafe.Sizeof(frame{}))
@@ -36,44 +36,44 @@ const (
 
 // slack is how many bytes a state may allocate beyond its reservation. It lets
 // small scripts keep running while large requests have exhausted the budget.
-const slack = 32 << 10
+const slackBytes = 32 << 10
 
 // account is the memory accounting of a State. All sizes are in bytes.
-type account struct {
-	budget   Budget
-	reserved int
-	live     int // reachable at the last measurement
-	retained int // the part of live that does not depend on a task
-	used     int // live plus what has been allocated since
-	total    int // allocated since the state was created
-	finished int // allocated by the tasks that were closed since the last measurement
-	epoch    uint32
+type memoryAccount struct {
+	budget          Budget
+	reserved        int
+	live            int // reachable at the last measurement
+	retained        int // the part of live that does not depend on a task
+	used            int // live plus what has been allocated since
+	total           int // allocated since the state was created
+	closedTaskBytes int // allocated by the tasks that were closed since the last measurement
+	epoch           uint32
 }
 
 // alloc counts n bytes that are about to be allocated. It aborts the running
 // task if they do not fit.
 func (s *State) alloc(n int) {
 	s.total += n
-	if s.used += n; s.used > s.reserved+slack && s.current != nil {
-		s.makeRoom(n)
+	if s.used += n; s.used > s.reserved+slackBytes && s.current != nil {
+		s.remeasureAndReserve(n)
 	}
 }
 
-func (s *State) makeRoom(n int) {
+func (s *State) remeasureAndReserve(n int) {
 	s.measure()
 	if !s.reserveFor(s.live + n) {
-		Abort(ErrMemory)
+		Abort(ErrMemoryLimit)
 	}
 	s.used += n
 }
 
 // reserveFor adjusts the reservation so that it covers need, with headroom.
 func (s *State) reserveFor(need int) bool {
-	small := need < 4*slack && need < s.reserved+slack/2
-	return s.reserve(need+need/2) || s.reserve(need+need/16) || small
+	small := need < 4*slackBytes && need < s.reserved+slackBytes/2
+	return s.setReservation(need+need/2) || s.setReservation(need+need/16) || small
 }
 
-func (s *State) reserve(total int) bool {
+func (s *State) setReservation(total int) bool {
 	if total <= s.reserved {
 		s.budget.Release(s.reserved - total)
 	} else if !s.budget.Reserve(total - s.reserved) {
@@ -86,7 +86,7 @@ func (s *State) reserve(total int) bool {
 // RetainsMore reports whether more than limit bytes are reachable from the
 // globals, and so outlive all tasks. It notices growth only after the state has
 // measured its memory.
-func (s *State) RetainsMore(limit int) bool {
+func (s *State) RetainsMoreThan(limit int) bool {
 	if s.retained > limit {
 		s.measure() // The script may have dropped the data since.
 	}
@@ -97,7 +97,7 @@ func (s *State) RetainsMore(limit int) bool {
 // refer to unreachable objects.
 func (s *State) measure() {
 	s.epoch++
-	w := walker{epoch: s.epoch, size: int(unsafe.Sizeof(*s)), mode: s.events[eventMode], gray: s.gray}
+	w := heapWalker{epoch: s.epoch, size: int(unsafe.Sizeof(*s)), mode: s.eventNames[eventMode], gray: s.gray}
 	w.add(s.globals.Value())
 	w.add(s.Registry.Value())
 	for _, meta := range s.typeMeta {
@@ -110,8 +110,8 @@ func (s *State) measure() {
 	}
 	w.drain()
 	w.clearWeak()
-	if s.appending != nil && s.appending.mark != s.epoch {
-		s.appending, s.appendBuffer = nil, nil
+	if s.lastConcat != nil && s.lastConcat.mark != s.epoch {
+		s.lastConcat, s.lastConcatBuf = nil, nil
 	}
 	if cap(w.gray) <= 256 {
 		clear(w.gray[:cap(w.gray)])
@@ -119,12 +119,12 @@ func (s *State) measure() {
 	} else {
 		s.gray = nil
 	}
-	s.live, s.used, s.finished = w.size, w.size, 0
+	s.live, s.used, s.closedTaskBytes = w.size, w.size, 0
 	s.steps -= w.visited / 4
 }
 
 // walker marks reachable objects and adds up their sizes.
-type walker struct {
+type heapWalker struct {
 	epoch   uint32
 	mode    Value   // the string "__mode"
 	gray    []Value // marked objects whose references have not been followed
@@ -150,7 +150,7 @@ func markOf(v Value) *uint32 {
 	return nil
 }
 
-func (w *walker) add(v Value) {
+func (w *heapWalker) add(v Value) {
 	w.visited++
 	if s := v.str(); s != nil {
 		if s.mark != w.epoch {
@@ -163,26 +163,26 @@ func (w *walker) add(v Value) {
 	}
 }
 
-func (w *walker) addTable(t *Table) {
+func (w *heapWalker) addTable(t *Table) {
 	if t != nil {
 		w.add(t.Value())
 	}
 }
 
-func (w *walker) drain() {
+func (w *heapWalker) drain() {
 	for len(w.gray) > 0 {
 		v := w.gray[len(w.gray)-1]
 		w.gray = w.gray[:len(w.gray)-1]
 		switch v.Kind() {
 		case KindTable:
-			w.table(v.Table())
+			w.visitTable(v.Table())
 		case KindFunction:
-			w.function(v.function())
+			w.visitFunction(v.function())
 		case KindUserdata:
 			w.size += userdataSize + v.Userdata().Size
 			w.addTable(v.Userdata().Meta)
 		case KindThread:
-			w.thread(v.thread())
+			w.visitThread(v.thread())
 		case kindCell:
 			w.size += cellSize
 			w.add(v.cell().v)
@@ -190,7 +190,7 @@ func (w *walker) drain() {
 	}
 }
 
-func (w *walker) table(t *Table) {
+func (w *heapWalker) visitTable(t *Table) {
 	w.size += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
 	var weakKeys, weakValues bool
 	if t.meta != nil {
@@ -214,7 +214,7 @@ func (w *walker) table(t *Table) {
 	}
 }
 
-func (w *walker) function(f *function) {
+func (w *heapWalker) visitFunction(f *function) {
 	w.size += functionSize + 8*len(f.upvalues)
 	w.addTable(f.env)
 	for _, c := range f.upvalues {
@@ -224,11 +224,11 @@ func (w *walker) function(f *function) {
 		w.size += nativeSize
 		return
 	}
-	w.proto(f.proto)
+	w.visitProto(f.proto)
 }
 
 // proto recurses no deeper than the parser's limit on nesting.
-func (w *walker) proto(p *proto) {
+func (w *heapWalker) visitProto(p *funcProto) {
 	if p.mark == w.epoch {
 		return
 	}
@@ -238,13 +238,13 @@ func (w *walker) proto(p *proto) {
 		w.add(v)
 	}
 	for _, child := range p.children {
-		w.proto(child)
+		w.visitProto(child)
 	}
 }
 
-func (w *walker) thread(t *Thread) {
-	w.size += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize + t.scratch + t.kept
-	end := min(t.extent(), len(t.stack))
+func (w *heapWalker) visitThread(t *Thread) {
+	w.size += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize + t.scratchBytes + t.keptBytes
+	end := min(t.stackExtent(), len(t.stack))
 	for _, v := range t.stack[:end] {
 		w.add(v)
 	}
@@ -255,7 +255,7 @@ func (w *walker) thread(t *Thread) {
 	clear(t.frames[len(t.frames):cap(t.frames)])
 }
 
-func (w *walker) clearWeak() {
+func (w *heapWalker) clearWeak() {
 	unreachable := func(v Value) bool {
 		mark := markOf(v)
 		return mark != nil && *mark != w.epoch
@@ -266,7 +266,7 @@ func (w *walker) clearWeak() {
 				t.array[i] = Value{}
 			}
 		}
-		t.trim()
+		t.trimArray()
 		for i := range t.entries {
 			if e := &t.entries[i]; unreachable(e.key) {
 				e.key, e.value = Value{}, Value{}
@@ -279,39 +279,39 @@ func (w *walker) clearWeak() {
 
 // Scratch counts n bytes that the running Native holds outside of Lua values
 // until it returns.
-func (t *Thread) Scratch(n int) {
+func (t *Thread) ChargeScratch(n int) {
 	t.alloc(n)
-	t.scratch += n
+	t.scratchBytes += n
 }
 
 // Keep counts n bytes that the host holds until the task is closed. A negative
 // n undoes an earlier call.
-func (t *Thread) Keep(n int) {
+func (t *Thread) ChargeRetained(n int) {
 	t.alloc(max(n, 0))
-	t.task.kept += n
+	t.task.keptBytes += n
 }
 
 // buffer builds a string inside a Native, in counted memory.
-type buffer struct {
+type stringBuilder struct {
 	t     *Thread
 	bytes []byte
 }
 
-func (b *buffer) write(text string) {
+func (b *stringBuilder) write(text string) {
 	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
 		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
-		b.t.Scratch(size)
-		b.t.scratch -= cap(b.bytes)
+		b.t.ChargeScratch(size)
+		b.t.scratchBytes -= cap(b.bytes)
 		b.bytes = append(make([]byte, 0, size), b.bytes...)
 	}
-	b.t.Spend(1 + len(text)/bytesPerStep)
+	b.t.SpendSteps(1 + len(text)/bytesPerStep)
 	b.bytes = append(b.bytes, text...)
 }
 
 // finish returns the string. The buffer must not be used afterwards.
-func (b *buffer) finish() Value {
+func (b *stringBuilder) finish() Value {
 	if len(b.bytes) < 256 {
 		return b.t.Bytes(b.bytes)
 	}
-	return ownString(b.bytes)
+	return adoptString(b.bytes)
 }

@@ -45,7 +45,7 @@ func (t *Thread) CheckAny(i int) Value {
 
 // CheckString returns argument i, which must be a string or a number.
 func (t *Thread) CheckString(i int) string {
-	text, ok := t.Arg(i).Text()
+	text, ok := t.Arg(i).AsString()
 	if !ok {
 		t.ArgTypeError(i, "string")
 	}
@@ -85,9 +85,9 @@ func (t *Thread) OptInt(i, fallback int) int {
 }
 
 // CheckTable returns argument i, which must be a table.
-func (t *Thread) CheckTable(i int) *Table { return t.check(i, KindTable).Table() }
+func (t *Thread) CheckTable(i int) *Table { return t.checkKind(i, KindTable).Table() }
 
-func (t *Thread) check(i int, k Kind) Value {
+func (t *Thread) checkKind(i int, k Kind) Value {
 	v := t.Arg(i)
 	if v.Kind() != k {
 		t.ArgTypeError(i, k.String())
@@ -98,7 +98,7 @@ func (t *Thread) check(i int, k Kind) Value {
 // toNumber is Value.Float with a charge for parsing a string.
 func (t *Thread) toNumber(v Value) (float64, bool) {
 	if s := v.str(); s != nil {
-		t.Spend(10 + len(s.text))
+		t.SpendSteps(10 + len(s.text))
 	}
 	return v.Float()
 }
@@ -131,18 +131,18 @@ func (t *Thread) Raise(v Value) { panic(&Error{value: v}) }
 
 // Errorf raises an error from a Native, with the position of its caller.
 func (t *Thread) Errorf(format string, args ...any) {
-	t.Raise(t.String(t.where(1) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.positionAt(1) + fmt.Sprintf(format, args...)))
 }
 
 // Unsupported is like Errorf, but marks the error as caused by a feature that
 // Envoy has and this interpreter lacks.
 func (t *Thread) Unsupported(format string, args ...any) {
-	panic(&Error{value: t.String(t.where(1) + fmt.Sprintf(format, args...)), Unsupported: true})
+	panic(&Error{value: t.String(t.positionAt(1) + fmt.Sprintf(format, args...)), Unsupported: true})
 }
 
 // runtimeError raises an error from the instruction that is being executed.
 func (t *Thread) runtimeError(format string, args ...any) {
-	t.Raise(t.String(t.where(0) + fmt.Sprintf(format, args...)))
+	t.Raise(t.String(t.positionAt(0) + fmt.Sprintf(format, args...)))
 }
 
 // typeError raises the error for an operand that does not support an action.
@@ -166,18 +166,18 @@ func (t *Thread) frameAt(level int) *frame {
 
 // origin returns the source of the current instruction of a Lua function. It
 // returns nil if f is nil or belongs to a Native.
-func (f *frame) origin() *origin {
+func (f *frame) currentPos() *sourcePos {
 	if f == nil || f.fn.proto == nil {
 		return nil
 	}
-	return &f.fn.proto.origins[max(f.pc-1, 0)]
+	return &f.fn.proto.positions[max(f.pc-1, 0)]
 }
 
 // operandName describes an operand of the current instruction at a level of the
 // stack, for example as "local 'x'". It returns "" if the operand has no name.
 func (t *Thread) operandName(level, operand int) string {
 	f := t.frameAt(level)
-	if o := f.origin(); o != nil && operand != noOperand {
+	if o := f.currentPos(); o != nil && operand != noOperand {
 		return f.fn.proto.names[o.names[operand]]
 	}
 	return ""
@@ -185,10 +185,10 @@ func (t *Thread) operandName(level, operand int) string {
 
 // where returns "chunk:line: " for a level of the stack, or "" if that is not a
 // Lua function.
-func (t *Thread) where(level int) string {
+func (t *Thread) positionAt(level int) string {
 	f := t.frameAt(level)
-	if o := f.origin(); o != nil {
-		return f.fn.proto.chunk + ":" + strconv.Itoa(int(o.line)) + ": "
+	if o := f.currentPos(); o != nil {
+		return f.fn.proto.chunkName + ":" + strconv.Itoa(int(o.line)) + ": "
 	}
 	return ""
 }
@@ -196,7 +196,7 @@ func (t *Thread) where(level int) string {
 // position is like where for the innermost Lua function.
 func (t *Thread) position() string {
 	for level := range t.frames {
-		if where := t.where(level); where != "" {
+		if where := t.positionAt(level); where != "" {
 			return where
 		}
 	}

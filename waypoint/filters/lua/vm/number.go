@@ -30,7 +30,7 @@ func formatNumber(n float64) string {
 // zero. It returns false for any other number.
 func roundTieUp(n float64, verb byte, precision int) (string, bool) {
 	var buf [64]byte
-	digits, exponent, _ := strings.Cut(view(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
+	digits, exponent, _ := strings.Cut(unsafeString(strconv.AppendFloat(buf[:0], n, verb, precision+1, 64)), "e")
 	kept, endsInFive := strings.CutSuffix(digits, "5")
 	kept = strings.TrimSuffix(kept, ".")
 	last := len(kept) - 1
@@ -51,7 +51,7 @@ func roundTieUp(n float64, verb byte, precision int) (string, bool) {
 // parseNumber parses a decimal, hexadecimal or binary number, with optional
 // white space around it.
 func parseNumber(text string) (float64, bool) {
-	text = strings.Trim(text, spaces)
+	text = strings.Trim(text, spaceChars)
 	sign := 1.0
 	if text != "" && (text[0] == '-' || text[0] == '+') {
 		if text[0] == '-' {
@@ -63,7 +63,7 @@ func parseNumber(text string) (float64, bool) {
 		return 0, false
 	}
 	if len(text) > 2 && text[0] == '0' {
-		switch lower(text[1]) {
+		switch toLowerASCII(text[1]) {
 		case 'b':
 			n, err := strconv.ParseUint(text[2:], 2, 64)
 			return sign * float64(n), err == nil
@@ -92,21 +92,21 @@ func toInt(n float64) int {
 
 // The character classes are those of ASCII, because Lua strings are bytes.
 
-const spaces = " \t\n\v\f\r"
+const spaceChars = " \t\n\v\f\r"
 
 func isSpace(c byte) bool  { return c == ' ' || '\t' <= c && c <= '\r' }
 func isDigit(c byte) bool  { return '0' <= c && c <= '9' }
 func isLetter(c byte) bool { return 'a' <= c|0x20 && c|0x20 <= 'z' }
 func isHex(c byte) bool    { return isDigit(c) || 'a' <= c|0x20 && c|0x20 <= 'f' }
 
-func lower(c byte) byte {
+func toLowerASCII(c byte) byte {
 	if 'A' <= c && c <= 'Z' {
 		return c + 'a' - 'A'
 	}
 	return c
 }
 
-func upper(c byte) byte {
+func toUpperASCII(c byte) byte {
 	if 'a' <= c && c <= 'z' {
 		return c - 'a' + 'A'
 	}

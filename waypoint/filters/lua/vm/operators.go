@@ -5,10 +5,10 @@ package vm
 // false, and the interpreter loop continues with the new frame.
 
 // event identifies a field of a metatable.
-type event uint8
+type metaEvent uint8
 
 const (
-	eventAdd event = iota // in the order of the arithmetic opcodes
+	eventAdd metaEvent = iota // in the order of the arithmetic opcodes
 	eventSub
 	eventMul
 	eventDiv
@@ -31,7 +31,7 @@ const (
 	eventCount
 )
 
-func (e event) String() string {
+func (e metaEvent) String() string {
 	return [...]string{
 		"__add", "__sub", "__mul", "__div", "__mod", "__pow", "__unm", "__index", "__newindex", "__call", "__len",
 		"__concat", "__eq", "__lt", "__le", "__tostring", "__pairs", "__ipairs", "__metatable", "__mode",
@@ -39,7 +39,7 @@ func (e event) String() string {
 }
 
 // maxChain is LuaJIT's limit on a chain of __index or __newindex tables.
-const maxChain = 100
+const maxIndexChain = 100
 
 func (s *State) metatable(v Value) *Table {
 	switch v.Kind() {
@@ -51,15 +51,15 @@ func (s *State) metatable(v Value) *Table {
 	return s.typeMeta[v.Kind()]
 }
 
-func (s *State) metamethod(v Value, e event) Value {
+func (s *State) metamethod(v Value, e metaEvent) Value {
 	if meta := s.metatable(v); meta != nil {
-		return meta.Get(s.events[e])
+		return meta.Get(s.eventNames[e])
 	}
 	return Value{}
 }
 
 // eitherMetamethod returns the metamethod of x, or else that of y.
-func (s *State) eitherMetamethod(x, y Value, e event) Value {
+func (s *State) eitherMetamethod(x, y Value, e metaEvent) Value {
 	if handler := s.metamethod(x, e); !handler.IsNil() {
 		return handler
 	}
@@ -67,7 +67,7 @@ func (s *State) eitherMetamethod(x, y Value, e event) Value {
 }
 
 // startMetamethod calls handler above the registers of the running function.
-func (t *Thread) startMetamethod(results destination, handler Value, args ...Value) {
+func (t *Thread) startMetamethod(results resultTarget, handler Value, args ...Value) {
 	f := &t.frames[len(t.frames)-1]
 	slot := int(f.base) + f.fn.proto.registers
 	t.top = slot
@@ -79,15 +79,15 @@ func (t *Thread) startMetamethod(results destination, handler Value, args ...Val
 	if handler.function() == nil && t.metamethod(handler, eventCall).function() == nil {
 		t.typeError(handler, "call", noOperand)
 	}
-	t.enter(slot, len(args), results)
+	t.enterCall(slot, len(args), results)
 }
 
 // lookup follows __index tables. It returns either the value, or a function to
 // call and the object to call it with.
-func (t *Thread) lookup(object, key Value) (v, handler Value) {
-	t.spendOn(key)
+func (t *Thread) lookupIndex(object, key Value) (v, handler Value) {
+	t.spendOnCompare(key)
 	operand := 0
-	for range maxChain {
+	for range maxIndexChain {
 		table := object.Table()
 		if table != nil {
 			if v := table.Get(key); !v.IsNil() || table.meta == nil {
@@ -111,19 +111,19 @@ func (t *Thread) lookup(object, key Value) (v, handler Value) {
 }
 
 // get stores object[key] in the stack slot to.
-func (t *Thread) get(object, key Value, to int) (done bool) {
-	v, handler := t.lookup(object, key)
+func (t *Thread) getIndexed(object, key Value, to int) (done bool) {
+	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
 		t.stack[to] = v
 		return true
 	}
-	t.startMetamethod(destination{at: int32(to), want: 1}, handler, v, key)
+	t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, v, key)
 	return false
 }
 
 // index returns object[key] to a Native.
 func (t *Thread) index(object, key Value) Value {
-	v, handler := t.lookup(object, key)
+	v, handler := t.lookupIndex(object, key)
 	if handler.IsNil() {
 		return v
 	}
@@ -131,9 +131,9 @@ func (t *Thread) index(object, key Value) Value {
 }
 
 // set assigns v to object[key].
-func (t *Thread) set(object, key, v Value) (done bool) {
+func (t *Thread) setIndexed(object, key, v Value) (done bool) {
 	operand := 0
-	for range maxChain {
+	for range maxIndexChain {
 		t.steps -= 2
 		table, handler := object.Table(), t.metamethod(object, eventNewIndex)
 		switch {
@@ -143,8 +143,8 @@ func (t *Thread) set(object, key, v Value) (done bool) {
 		case handler.IsNil():
 			t.typeError(object, "index", operand)
 		case handler.function() != nil:
-			t.spendOn(key)
-			t.startMetamethod(destination{}, handler, object, key, v)
+			t.spendOnCompare(key)
+			t.startMetamethod(resultTarget{}, handler, object, key, v)
 			return false
 		}
 		object, operand = handler, noOperand
@@ -160,7 +160,7 @@ func (t *Thread) rawSet(table *Table, key, v Value) {
 	} else if key.isNumber() && !rawEqual(key, key) {
 		t.runtimeError("table index is NaN")
 	}
-	t.spendOn(key)
+	t.spendOnCompare(key)
 	t.Set(table, key, v)
 }
 
@@ -169,13 +169,13 @@ func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
 	a, xOK := t.toNumber(x)
 	b, yOK := t.toNumber(y)
 	if xOK && yOK {
-		t.stack[to] = Number(calculate(op, a, b))
+		t.stack[to] = Number(applyArithmetic(op, a, b))
 		return
 	}
-	handler := t.eitherMetamethod(x, y, eventAdd+event(op-opAdd))
+	handler := t.eitherMetamethod(x, y, eventAdd+metaEvent(op-opAdd))
 	switch {
 	case !handler.IsNil():
-		t.startMetamethod(destination{at: int32(to), want: 1}, handler, x, y)
+		t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, x, y)
 	case xOK:
 		t.typeError(y, "perform arithmetic on", 1)
 	default:
@@ -190,7 +190,7 @@ func (t *Thread) length(v Value, to int) (done bool) {
 		return true
 	}
 	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
-		t.startMetamethod(destination{at: int32(to), want: 1}, handler, v, v)
+		t.startMetamethod(resultTarget{at: int32(to), want: 1}, handler, v, v)
 		return false
 	}
 	if v.Table() == nil {
@@ -239,7 +239,7 @@ func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool)
 	if jumpIf {
 		then = thenSkipIfFalse
 	}
-	t.startMetamethod(destination{want: 1, then: then}, handler, x, y)
+	t.startMetamethod(resultTarget{want: 1, then: then}, handler, x, y)
 	return false, false
 }
 
@@ -257,7 +257,7 @@ func (t *Thread) less(x, y Value) bool {
 		return x.float() < y.float()
 	}
 	if a, b := x.str(), y.str(); a != nil && b != nil {
-		t.spendOn(x)
+		t.spendOnCompare(x)
 		return a.text < b.text
 	}
 	handler := t.eitherMetamethod(x, y, eventLess)
@@ -267,16 +267,16 @@ func (t *Thread) less(x, y Value) bool {
 	return t.Call(handler, x, y).Truthy()
 }
 
-func isText(v Value) bool { return v.isNumber() || v.str() != nil }
+func isStringOrNumber(v Value) bool { return v.isNumber() || v.str() != nil }
 
 // concat concatenates the stack slots first to last, from right to left, and
 // leaves the result in the first.
 func (t *Thread) concat(first, last int) (done bool) {
 	for last > first {
 		x, y := t.stack[last-1], t.stack[last]
-		if isText(x) && isText(y) {
+		if isStringOrNumber(x) && isStringOrNumber(y) {
 			from := last - 1
-			for from > first && isText(t.stack[from-1]) {
+			for from > first && isStringOrNumber(t.stack[from-1]) {
 				from--
 			}
 			t.stack[from] = t.join(t.stack[from : last+1])
@@ -285,12 +285,12 @@ func (t *Thread) concat(first, last int) (done bool) {
 		}
 		handler := t.eitherMetamethod(x, y, eventConcat)
 		if handler.IsNil() {
-			if !isText(x) {
+			if !isStringOrNumber(x) {
 				y, last = x, last-1
 			}
 			t.concatError(y, last-first)
 		}
-		t.startMetamethod(destination{at: int32(last - 1), want: 1, then: thenConcat}, handler, x, y)
+		t.startMetamethod(resultTarget{at: int32(last - 1), want: 1, then: thenConcat}, handler, x, y)
 		return false
 	}
 	return true
@@ -307,7 +307,7 @@ func (t *Thread) concatError(v Value, i int) {
 }
 
 // longString is the length from which a concatenation gets spare capacity.
-const longString = 256
+const longStringLen = 256
 
 // join concatenates strings and numbers. It overwrites the numbers in parts.
 //
@@ -318,13 +318,13 @@ func (s *State) join(parts []Value) Value {
 	size := 0
 	for i, v := range parts {
 		if v.isNumber() {
-			s.Spend(20)
+			s.SpendSteps(20)
 			parts[i] = s.String(formatNumber(v.float()))
 		}
 		size += len(parts[i].str().text)
 	}
-	s.Spend(10)
-	var small [longString]byte
+	s.SpendSteps(10)
+	var small [longStringLen]byte
 	if size < len(small) {
 		n := 0
 		for _, v := range parts {
@@ -332,8 +332,8 @@ func (s *State) join(parts []Value) Value {
 		}
 		return s.Bytes(small[:n])
 	}
-	b := s.appendBuffer
-	if first := parts[0].str(); first == s.appending && size <= cap(b) {
+	b := s.lastConcatBuf
+	if first := parts[0].str(); first == s.lastConcat && size <= cap(b) {
 		s.alloc(stringSize + size - len(b))
 		s.SpendBytes(size - len(b))
 		parts = parts[1:]
@@ -345,7 +345,7 @@ func (s *State) join(parts []Value) Value {
 	for _, v := range parts {
 		b = append(b, v.str().text...)
 	}
-	result := ownString(b)
-	s.appending, s.appendBuffer = result.str(), b
+	result := adoptString(b)
+	s.lastConcat, s.lastConcatBuf = result.str(), b
 	return result
 }

@@ -19,22 +19,22 @@ type Reference struct {
 // parser builds the syntax tree of a chunk.
 type parser struct {
 	lexer
-	function *functionNode
-	scope    []*variable // the visible variables, innermost last
-	first    int         // where the variables of function begin in scope
-	depth    int
-	observe  func(Reference) // may be nil
+	function   *functionNode
+	scope      []*variable // the visible variables, innermost last
+	firstLocal int         // where the variables of function begin in scope
+	depth      int
+	observe    func(Reference) // may be nil
 }
 
-func (p *parser) refer(name string) {
+func (p *parser) reportReference(name string) {
 	if p.observe != nil {
 		p.observe(Reference{p.lastLine, name})
 	}
 }
 
 func (p *parser) chargeNode() {
-	p.t.Scratch(nodeSize)
-	p.t.Spend(50)
+	p.t.ChargeScratch(nodeSize)
+	p.t.SpendSteps(50)
 }
 
 func (p *parser) newExpr(e expr) *expr {
@@ -60,14 +60,14 @@ func (p *parser) expect(t token) {
 }
 
 // close expects the token that closes a construct that was opened on a line.
-func (p *parser) close(closing, opening token, line int) {
+func (p *parser) expectClosing(closing, opening token, line int) {
 	if p.token != closing && line != p.line {
 		p.fail("'%s' expected (to close '%s' at line %d)", closing, opening, line)
 	}
 	p.expect(closing)
 }
 
-func (p *parser) name() string {
+func (p *parser) parseName() string {
 	name := p.text
 	p.expect(tokenName)
 	return name
@@ -80,7 +80,7 @@ func (p *parser) lookahead() token {
 	return ahead.token
 }
 
-func (p *parser) descend() {
+func (p *parser) incDepth() {
 	if p.depth++; p.depth > maxSyntaxDepth {
 		p.fail("chunk has too many syntax levels")
 	}
@@ -92,29 +92,29 @@ func (p *parser) newVariable(name string) *variable {
 }
 
 // variables reads a list of names. They are not visible until they are declared.
-func (p *parser) variables() []*variable {
-	list := []*variable{p.newVariable(p.name())}
+func (p *parser) parseVariables() []*variable {
+	list := []*variable{p.newVariable(p.parseName())}
 	for p.accept(",") {
-		list = append(list, p.newVariable(p.name()))
+		list = append(list, p.newVariable(p.parseName()))
 	}
 	return list
 }
 
 func (p *parser) declare(list ...*variable) {
-	if p.scope = append(p.scope, list...); len(p.scope)-p.first > maxLocals {
+	if p.scope = append(p.scope, list...); len(p.scope)-p.firstLocal > maxLocals {
 		p.failAt(p.line, "function at line %d has more than %d local variables", p.function.line, maxLocals)
 	}
 }
 
 func (p *parser) resolve(name string) *expr {
-	p.t.Spend(len(p.scope) / 4)
+	p.t.SpendSteps(len(p.scope) / 4)
 	for _, v := range slices.Backward(p.scope) {
 		if v.name == name {
 			v.captured = v.captured || v.owner != p.function
 			return p.newExpr(expr{kind: exprLocal, variable: v})
 		}
 	}
-	p.refer(name)
+	p.reportReference(name)
 	return p.newExpr(expr{kind: exprGlobal, text: name})
 }
 
@@ -122,7 +122,7 @@ func (p *parser) resolve(name string) *expr {
 func (p *parser) parseChunk() *functionNode {
 	p.function = &functionNode{variadic: true}
 	p.next()
-	p.function.body = p.statements()
+	p.function.body = p.parseStatements()
 	p.function.endLine = p.lastLine
 	p.expect(tokenEOF)
 	return p.function
@@ -133,8 +133,8 @@ func (p *parser) atBlockEnd() bool {
 }
 
 // statements parses a block and leaves its variables in scope.
-func (p *parser) statements() []*stmt {
-	p.descend()
+func (p *parser) parseStatements() []*stmt {
+	p.incDepth()
 	var list []*stmt
 	for !p.atBlockEnd() {
 		if p.accept(";") {
@@ -142,7 +142,7 @@ func (p *parser) statements() []*stmt {
 		}
 		p.chargeNode()
 		s := &stmt{line: p.line}
-		p.statement(s)
+		p.parseStatement(s)
 		if list = append(list, s); s.kind == stmtReturn {
 			p.accept(";")
 			break
@@ -153,118 +153,118 @@ func (p *parser) statements() []*stmt {
 }
 
 // block parses a block of s in which the given variables are visible.
-func (p *parser) block(s *stmt, variables ...*variable) {
+func (p *parser) parseBlock(s *stmt, variables ...*variable) {
 	outer := len(p.scope)
 	p.declare(variables...)
-	s.blocks = append(s.blocks, p.statements())
+	s.blocks = append(s.blocks, p.parseStatements())
 	p.scope = p.scope[:outer]
 }
 
-func (p *parser) statement(s *stmt) {
+func (p *parser) parseStatement(s *stmt) {
 	switch opening := p.token; {
 	case p.accept("if"):
 		s.kind = stmtIf
 		for more := true; more; more = p.accept("elseif") {
-			s.values = append(s.values, p.expression())
+			s.values = append(s.values, p.parseExpr())
 			p.expect("then")
-			p.block(s)
+			p.parseBlock(s)
 		}
 		if p.accept("else") {
-			p.block(s)
+			p.parseBlock(s)
 		}
-		p.close("end", opening, s.line)
+		p.expectClosing("end", opening, s.line)
 	case p.accept("while"):
-		s.kind, s.values = stmtWhile, []*expr{p.expression()}
-		p.loopBody(s, opening)
+		s.kind, s.values = stmtWhile, []*expr{p.parseExpr()}
+		p.parseLoopBody(s, opening)
 	case p.accept("do"):
 		s.kind = stmtDo
-		p.block(s)
-		p.close("end", opening, s.line)
+		p.parseBlock(s)
+		p.expectClosing("end", opening, s.line)
 	case p.accept("for"):
-		p.forHeader(s)
-		p.loopBody(s, opening)
+		p.parseForHeader(s)
+		p.parseLoopBody(s, opening)
 	case p.accept("repeat"):
 		outer := len(p.scope)
-		s.kind, s.blocks = stmtRepeat, [][]*stmt{p.statements()}
-		p.close("until", opening, s.line)
-		s.values = []*expr{p.expression()}
+		s.kind, s.blocks = stmtRepeat, [][]*stmt{p.parseStatements()}
+		p.expectClosing("until", opening, s.line)
+		s.values = []*expr{p.parseExpr()}
 		p.scope = p.scope[:outer]
 	case p.accept("function"):
-		p.functionStatement(s)
+		p.parseFunctionStatement(s)
 	case p.accept("local"):
-		p.localStatement(s)
+		p.parseLocalStatement(s)
 	case p.accept("return"):
 		if s.kind = stmtReturn; !p.atBlockEnd() && p.token != ";" {
-			s.values = p.expressions()
+			s.values = p.parseExprList()
 		}
 	case p.accept("break"):
 		s.kind = stmtBreak
 	case p.accept("::"):
-		s.kind, s.label = stmtLabel, p.name()
+		s.kind, s.label = stmtLabel, p.parseName()
 		p.expect("::")
 	case p.token == tokenName && p.text == "goto" && p.lookahead() == tokenName:
 		p.next()
-		s.kind, s.label = stmtGoto, p.name()
+		s.kind, s.label = stmtGoto, p.parseName()
 	default:
-		p.callOrAssignment(s)
+		p.parseCallOrAssignment(s)
 	}
 }
 
-func (p *parser) loopBody(s *stmt, opening token) {
+func (p *parser) parseLoopBody(s *stmt, opening token) {
 	p.expect("do")
-	p.block(s, s.variables...)
-	p.close("end", opening, s.line)
+	p.parseBlock(s, s.variables...)
+	p.expectClosing("end", opening, s.line)
 }
 
-func (p *parser) forHeader(s *stmt) {
-	switch s.variables = p.variables(); {
+func (p *parser) parseForHeader(s *stmt) {
+	switch s.variables = p.parseVariables(); {
 	case len(s.variables) == 1 && p.accept("="):
-		s.kind, s.values = stmtNumericFor, []*expr{p.expression()}
+		s.kind, s.values = stmtNumericFor, []*expr{p.parseExpr()}
 		p.expect(",")
-		if s.values = append(s.values, p.expression()); p.accept(",") {
-			s.values = append(s.values, p.expression())
+		if s.values = append(s.values, p.parseExpr()); p.accept(",") {
+			s.values = append(s.values, p.parseExpr())
 		} else {
 			s.values = append(s.values, p.newExpr(expr{value: Int(1)}))
 		}
 	case p.accept("in"):
-		s.kind, s.values = stmtGenericFor, p.expressions()
+		s.kind, s.values = stmtGenericFor, p.parseExprList()
 	default:
 		p.fail("'=' or 'in' expected")
 	}
 }
 
-func (p *parser) functionStatement(s *stmt) {
-	target := p.resolve(p.name())
+func (p *parser) parseFunctionStatement(s *stmt) {
+	target := p.resolve(p.parseName())
 	for p.accept(".") {
-		target = p.field(target)
+		target = p.parseField(target)
 	}
 	method := p.accept(":")
 	if method {
-		target = p.field(target)
+		target = p.parseField(target)
 	}
-	s.kind, s.targets, s.values = stmtAssign, []*expr{target}, []*expr{p.functionBody(s.line, method)}
+	s.kind, s.targets, s.values = stmtAssign, []*expr{target}, []*expr{p.parseFunctionBody(s.line, method)}
 }
 
-func (p *parser) localStatement(s *stmt) {
+func (p *parser) parseLocalStatement(s *stmt) {
 	if p.accept("function") {
-		s.kind, s.variables = stmtLocalFunction, []*variable{p.newVariable(p.name())}
+		s.kind, s.variables = stmtLocalFunction, []*variable{p.newVariable(p.parseName())}
 		p.declare(s.variables...)
-		s.values = []*expr{p.functionBody(s.line, false)}
+		s.values = []*expr{p.parseFunctionBody(s.line, false)}
 		return
 	}
-	if s.kind, s.variables = stmtLocal, p.variables(); p.accept("=") {
-		s.values = p.expressions()
+	if s.kind, s.variables = stmtLocal, p.parseVariables(); p.accept("=") {
+		s.values = p.parseExprList()
 	}
 	p.declare(s.variables...)
 }
 
-func (p *parser) callOrAssignment(s *stmt) {
-	e := p.suffixed()
+func (p *parser) parseCallOrAssignment(s *stmt) {
+	e := p.parseSuffixedExpr()
 	if e.kind == exprCall {
 		s.kind, s.values = stmtCall, []*expr{e}
 		return
 	}
-	for s.kind = stmtAssign; ; e = p.suffixed() {
+	for s.kind = stmtAssign; ; e = p.parseSuffixedExpr() {
 		if e.kind != exprLocal && e.kind != exprGlobal && e.kind != exprIndex {
 			p.fail("syntax error")
 		}
@@ -276,40 +276,40 @@ func (p *parser) callOrAssignment(s *stmt) {
 		}
 	}
 	p.expect("=")
-	s.values = p.expressions()
+	s.values = p.parseExprList()
 	s.line = p.lastLine
 }
 
-func (p *parser) functionBody(line int, method bool) *expr {
+func (p *parser) parseFunctionBody(line int, method bool) *expr {
 	p.chargeNode()
-	f, outer, first := &functionNode{line: line}, p.function, p.first
-	p.function, p.first = f, len(p.scope)
+	f, outer, first := &functionNode{line: line}, p.function, p.firstLocal
+	p.function, p.firstLocal = f, len(p.scope)
 	if method {
 		f.params = append(f.params, p.newVariable("self"))
 	}
 	p.expect("(")
 	for more := p.token != ")"; more; more = !f.variadic && p.accept(",") {
 		if f.variadic = p.accept("..."); !f.variadic {
-			f.params = append(f.params, p.newVariable(p.name()))
+			f.params = append(f.params, p.newVariable(p.parseName()))
 		}
 	}
 	p.expect(")")
 	p.declare(f.params...)
-	f.body, f.endLine = p.statements(), p.line
-	p.close("end", "function", line)
-	p.function, p.scope, p.first = outer, p.scope[:p.first], first
+	f.body, f.endLine = p.parseStatements(), p.line
+	p.expectClosing("end", "function", line)
+	p.function, p.scope, p.firstLocal = outer, p.scope[:p.firstLocal], first
 	return p.newExpr(expr{kind: exprFunction, function: f})
 }
 
-func (p *parser) expressions() []*expr {
-	list := []*expr{p.expression()}
+func (p *parser) parseExprList() []*expr {
+	list := []*expr{p.parseExpr()}
 	for p.accept(",") {
-		list = append(list, p.expression())
+		list = append(list, p.parseExpr())
 	}
 	return list
 }
 
-func (p *parser) expression() *expr { return p.operation(0) }
+func (p *parser) parseExpr() *expr { return p.parseOperation(0) }
 
 const unaryPrecedence = 7
 
@@ -335,18 +335,18 @@ func precedence(t token) int {
 }
 
 // operation parses an expression whose operators bind tighter than floor.
-func (p *parser) operation(floor int) *expr {
-	p.descend()
+func (p *parser) parseOperation(floor int) *expr {
+	p.incDepth()
 	var e *expr
 	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
-		e = p.operation(unaryPrecedence)
+		e = p.parseOperation(unaryPrecedence)
 		if operator == "-" && e.value.isNumber() {
 			e.value = Number(-e.value.float())
 		} else {
 			e = p.newExpr(expr{kind: exprUnary, operator: operator, left: e})
 		}
 	} else {
-		e = p.operand()
+		e = p.parseOperand()
 	}
 	for operator := p.token; precedence(operator) > floor; operator = p.token {
 		p.next()
@@ -354,13 +354,13 @@ func (p *parser) operation(floor int) *expr {
 		if operator == ".." || operator == "^" { // These associate to the right.
 			level--
 		}
-		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.operation(level)})
+		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.parseOperation(level)})
 	}
 	p.depth--
 	return e
 }
 
-func (p *parser) operand() *expr {
+func (p *parser) parseOperand() *expr {
 	var e expr
 	switch line := p.line; p.token {
 	case "nil":
@@ -375,61 +375,61 @@ func (p *parser) operand() *expr {
 			p.fail("cannot use '...' outside a vararg function")
 		}
 	case "{":
-		return p.constructor()
+		return p.parseTable()
 	case "function":
 		p.next()
-		return p.functionBody(line, false)
+		return p.parseFunctionBody(line, false)
 	default:
-		return p.suffixed()
+		return p.parseSuffixedExpr()
 	}
 	p.next()
 	return p.newExpr(e)
 }
 
 // key reads a name that is used as a string.
-func (p *parser) key() *expr { return p.newExpr(expr{kind: exprString, text: p.name()}) }
+func (p *parser) parseKey() *expr { return p.newExpr(expr{kind: exprString, text: p.parseName()}) }
 
-func (p *parser) field(object *expr) *expr {
-	key := p.key()
+func (p *parser) parseField(object *expr) *expr {
+	key := p.parseKey()
 	if object.kind == exprGlobal && p.observe != nil {
-		p.refer(object.text + "." + key.text)
+		p.reportReference(object.text + "." + key.text)
 	}
 	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
 }
 
 // suffixed parses a name or a parenthesized expression, and the indexes and
 // calls that follow it.
-func (p *parser) suffixed() *expr {
+func (p *parser) parseSuffixedExpr() *expr {
 	var e *expr
 	switch line := p.line; {
 	case p.token == tokenName:
-		e = p.resolve(p.name())
+		e = p.resolve(p.parseName())
 	case p.accept("("):
-		e = p.newExpr(expr{kind: exprParen, left: p.expression()})
-		p.close(")", "(", line)
+		e = p.newExpr(expr{kind: exprParen, left: p.parseExpr()})
+		p.expectClosing(")", "(", line)
 	default:
 		p.fail("unexpected symbol")
 	}
 	for {
 		switch {
 		case p.accept("."):
-			e = p.field(e)
+			e = p.parseField(e)
 		case p.accept("["):
-			e = p.newExpr(expr{kind: exprIndex, left: e, right: p.expression()})
+			e = p.newExpr(expr{kind: exprIndex, left: e, right: p.parseExpr()})
 			p.expect("]")
 		case p.accept(":"):
-			method := p.key()
-			p.refer(":" + method.text)
-			e = p.call(e, method)
+			method := p.parseKey()
+			p.reportReference(":" + method.text)
+			e = p.parseCall(e, method)
 		case p.token == "(", p.token == "{", p.token == tokenString:
-			e = p.call(e, nil)
+			e = p.parseCall(e, nil)
 		default:
 			return e
 		}
 	}
 }
 
-func (p *parser) call(callee, method *expr) *expr {
+func (p *parser) parseCall(callee, method *expr) *expr {
 	e := p.newExpr(expr{kind: exprCall, line: p.line, left: callee, right: method})
 	switch p.token {
 	case "(":
@@ -437,37 +437,37 @@ func (p *parser) call(callee, method *expr) *expr {
 			p.fail("ambiguous syntax (function call x new statement)")
 		}
 		if p.next(); p.token != ")" {
-			e.list = p.expressions()
+			e.list = p.parseExprList()
 		}
-		p.close(")", "(", e.line)
+		p.expectClosing(")", "(", e.line)
 	case "{", tokenString:
-		e.list = []*expr{p.operand()}
+		e.list = []*expr{p.parseOperand()}
 	default:
 		p.fail("function arguments expected")
 	}
 	if callee.kind == exprGlobal && callee.text == "require" && len(e.list) > 0 && e.list[0].kind == exprString {
-		p.refer("require " + e.list[0].text)
+		p.reportReference("require " + e.list[0].text)
 	}
 	return e
 }
 
-func (p *parser) constructor() *expr {
+func (p *parser) parseTable() *expr {
 	e := p.newExpr(expr{kind: exprTable, line: p.line})
 	p.expect("{")
 	for p.token != "}" {
 		var key *expr
 		if p.accept("[") {
-			key = p.expression()
+			key = p.parseExpr()
 			p.expect("]")
 			p.expect("=")
 		} else if p.token == tokenName && p.lookahead() == "=" {
-			key = p.key()
+			key = p.parseKey()
 			p.next()
 		}
-		if e.list = append(e.list, key, p.expression()); !p.accept(",") && !p.accept(";") {
+		if e.list = append(e.list, key, p.parseExpr()); !p.accept(",") && !p.accept(";") {
 			break
 		}
 	}
-	p.close("}", "{", e.line)
+	p.expectClosing("}", "{", e.line)
 	return e
 }

@@ -5,13 +5,13 @@ import "strings"
 // matcher matches a pattern against a string (Lua 5.1 manual, section 5.4.1,
 // plus %f and %g). Backtracking is charged as steps, so a pattern that takes
 // exponential time aborts the task.
-type matcher struct {
+type patternMatcher struct {
 	t             *Thread
 	text, pattern string
 	depth         int
-	open          int // how many captures have been opened
-	work          int // comparisons that have not been charged yet
-	captures      [maxCaptures]span
+	captureCount  int // how many captures have been opened
+	unchargedWork int // comparisons that have not been charged yet
+	captures      [maxCaptures]captureSpan
 }
 
 // These limits are LuaJIT's. Exceeding them is an ordinary error.
@@ -21,41 +21,41 @@ const (
 )
 
 // span is the extent of a capture.
-type span struct{ from, to int }
+type captureSpan struct{ from, to int }
 
 // Special values of span.to.
 const (
-	unfinished = -1
-	position   = -2 // "()"
+	captureUnfinished = -1
+	capturePosition   = -2 // "()"
 )
 
 // noMatch is returned instead of the end of a match.
 const noMatch = -1
 
 // at matches the pattern at position s and returns the end of the match.
-func (p *matcher) at(s int) int {
-	p.open, p.depth = 0, 0
+func (p *patternMatcher) matchAt(s int) int {
+	p.captureCount, p.depth = 0, 0
 	return p.match(s, 0)
 }
 
 // match matches the pattern from i on against the text from s on.
-func (p *matcher) match(s, i int) int {
+func (p *patternMatcher) match(s, i int) int {
 	if p.depth++; p.depth > maxMatchDepth {
 		p.t.Errorf("pattern too complex")
 	}
-	s = p.items(s, i)
+	s = p.matchItems(s, i)
 	p.depth--
 	return s
 }
 
-func (p *matcher) items(s, i int) int {
+func (p *patternMatcher) matchItems(s, i int) int {
 	for s != noMatch && i < len(p.pattern) {
 		p.spend(2)
 		switch rest := p.pattern[i:]; {
 		case strings.HasPrefix(rest, "()"):
-			return p.openCapture(s, i+2, position)
+			return p.openCapture(s, i+2, capturePosition)
 		case rest[0] == '(':
-			return p.openCapture(s, i+1, unfinished)
+			return p.openCapture(s, i+1, captureUnfinished)
 		case rest[0] == ')':
 			return p.closeCapture(s, i+1)
 		case rest == "$":
@@ -64,7 +64,7 @@ func (p *matcher) items(s, i int) int {
 			}
 			return s
 		case len(rest) > 1 && rest[0] == '%' && (rest[1] == 'b' || rest[1] == 'f' || isDigit(rest[1])):
-			s, i = p.special(s, i)
+			s, i = p.matchSpecial(s, i)
 			continue
 		}
 		next := p.classEnd(i)
@@ -75,9 +75,9 @@ func (p *matcher) items(s, i int) int {
 		}
 		switch matches := p.matches(s, class); {
 		case repeat == '*', repeat == '+' && matches:
-			return p.longest(s, class, next+1, repeat == '+')
+			return p.matchGreedy(s, class, next+1, repeat == '+')
 		case repeat == '-':
-			return p.shortest(s, class, next+1)
+			return p.matchLazy(s, class, next+1)
 		case repeat == '?':
 			if matches {
 				if end := p.match(s+1, next+1); end != noMatch {
@@ -95,7 +95,7 @@ func (p *matcher) items(s, i int) int {
 }
 
 // longest matches a greedy repetition of class, followed by the pattern from i on.
-func (p *matcher) longest(s int, class string, i int, atLeastOne bool) int {
+func (p *patternMatcher) matchGreedy(s int, class string, i int, atLeastOne bool) int {
 	end := s
 	for p.matches(end, class) {
 		p.spend(1 + len(class)/4)
@@ -113,7 +113,7 @@ func (p *matcher) longest(s int, class string, i int, atLeastOne bool) int {
 }
 
 // shortest is like longest for a lazy repetition.
-func (p *matcher) shortest(s int, class string, i int) int {
+func (p *patternMatcher) matchLazy(s int, class string, i int) int {
 	for ; ; s++ {
 		p.spend(1 + len(class)/4)
 		if all := p.match(s, i); all != noMatch || !p.matches(s, class) {
@@ -122,26 +122,26 @@ func (p *matcher) shortest(s int, class string, i int) int {
 	}
 }
 
-func (p *matcher) openCapture(s, i, kind int) int {
-	if p.open == maxCaptures {
+func (p *patternMatcher) openCapture(s, i, kind int) int {
+	if p.captureCount == maxCaptures {
 		p.t.Errorf("too many captures")
 	}
-	p.captures[p.open] = span{s, kind}
-	p.open++
+	p.captures[p.captureCount] = captureSpan{s, kind}
+	p.captureCount++
 	end := p.match(s, i)
 	if end == noMatch {
-		p.open--
+		p.captureCount--
 	}
 	return end
 }
 
-func (p *matcher) closeCapture(s, i int) int {
-	for k := p.open - 1; k >= 0; k-- {
-		if c := &p.captures[k]; c.to == unfinished {
+func (p *patternMatcher) closeCapture(s, i int) int {
+	for k := p.captureCount - 1; k >= 0; k-- {
+		if c := &p.captures[k]; c.to == captureUnfinished {
 			c.to = s
 			end := p.match(s, i)
 			if end == noMatch {
-				c.to = unfinished
+				c.to = captureUnfinished
 			}
 			return end
 		}
@@ -152,13 +152,13 @@ func (p *matcher) closeCapture(s, i int) int {
 
 // special matches the %b, %f or back reference at i. It returns the next
 // positions in the text and in the pattern.
-func (p *matcher) special(s, i int) (end, next int) {
+func (p *patternMatcher) matchSpecial(s, i int) (end, next int) {
 	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
 	case 'b':
 		if len(rest) < 2 {
 			p.t.Errorf("unbalanced pattern")
 		}
-		return p.balanced(s, rest[0], rest[1]), i + 4
+		return p.matchBalanced(s, rest[0], rest[1]), i + 4
 	case 'f':
 		if !strings.HasPrefix(rest, "[") {
 			p.t.Errorf("missing '[' after '%%f' in pattern")
@@ -170,7 +170,7 @@ func (p *matcher) special(s, i int) (end, next int) {
 		return s, next
 	}
 	k := int(p.pattern[i+1]) - '1'
-	if k < 0 || k >= p.open || p.captures[k].to < 0 {
+	if k < 0 || k >= p.captureCount || p.captures[k].to < 0 {
 		p.t.Errorf("invalid capture index")
 	}
 	again := p.text[p.captures[k].from:p.captures[k].to]
@@ -182,14 +182,14 @@ func (p *matcher) special(s, i int) (end, next int) {
 }
 
 // byteAt returns 0 for a position outside of the text.
-func (p *matcher) byteAt(s int) byte {
+func (p *patternMatcher) byteAt(s int) byte {
 	if s < 0 || s >= len(p.text) {
 		return 0
 	}
 	return p.text[s]
 }
 
-func (p *matcher) balanced(s int, opens, closes byte) int {
+func (p *patternMatcher) matchBalanced(s int, opens, closes byte) int {
 	if s >= len(p.text) || p.text[s] != opens {
 		return noMatch
 	}
@@ -208,7 +208,7 @@ func (p *matcher) balanced(s int, opens, closes byte) int {
 }
 
 // classEnd returns the end of the character, escape or set that starts at i.
-func (p *matcher) classEnd(i int) int {
+func (p *patternMatcher) classEnd(i int) int {
 	switch p.pattern[i] {
 	case '%':
 		if i+1 == len(p.pattern) {
@@ -233,7 +233,7 @@ func (p *matcher) classEnd(i int) int {
 }
 
 // matches reports whether the text has a character of the class at s.
-func (p *matcher) matches(s int, class string) bool {
+func (p *patternMatcher) matches(s int, class string) bool {
 	if s >= len(p.text) {
 		return false
 	}
@@ -272,7 +272,7 @@ func inSet(c byte, set string) bool {
 func inClass(c, class byte) bool {
 	visible := c > ' ' && c < 0x7f
 	var found bool
-	switch lower(class) {
+	switch toLowerASCII(class) {
 	case 'a':
 		found = isLetter(c)
 	case 'c':
@@ -282,13 +282,13 @@ func inClass(c, class byte) bool {
 	case 'g':
 		found = visible
 	case 'l':
-		found = c != upper(c)
+		found = c != toUpperASCII(c)
 	case 'p':
 		found = visible && !isLetter(c) && !isDigit(c)
 	case 's':
 		found = isSpace(c)
 	case 'u':
-		found = c != lower(c)
+		found = c != toLowerASCII(c)
 	case 'w':
 		found = isLetter(c) || isDigit(c)
 	case 'x':
@@ -298,27 +298,27 @@ func inClass(c, class byte) bool {
 	default:
 		return c == class
 	}
-	return found == (class == lower(class))
+	return found == (class == toLowerASCII(class))
 }
 
 // capture returns capture k, counted from 0, of the match from s to end. If the
 // pattern has no captures, the whole match is capture 0.
-func (p *matcher) capture(k, s, end int) Value {
+func (p *patternMatcher) capture(k, s, end int) Value {
 	switch {
-	case k == 0 && p.open == 0:
+	case k == 0 && p.captureCount == 0:
 		return p.t.String(p.text[s:end])
-	case k >= p.open:
+	case k >= p.captureCount:
 		p.t.Errorf("invalid capture index")
-	case p.captures[k].to == unfinished:
+	case p.captures[k].to == captureUnfinished:
 		p.t.Errorf("unfinished capture")
-	case p.captures[k].to == position:
+	case p.captures[k].to == capturePosition:
 		return Int(p.captures[k].from + 1)
 	}
 	return p.t.String(p.text[p.captures[k].from:p.captures[k].to])
 }
 
 // push pushes the first n captures.
-func (p *matcher) push(n, s, end int) int {
+func (p *patternMatcher) pushCaptures(n, s, end int) int {
 	for k := range n {
 		p.t.Push(p.capture(k, s, end))
 	}
@@ -326,14 +326,14 @@ func (p *matcher) push(n, s, end int) int {
 }
 
 // spend charges n comparisons, two of which cost one step.
-func (p *matcher) spend(n int) {
-	p.work += n
-	p.t.Spend(p.work / 2)
-	p.work %= 2
+func (p *patternMatcher) spend(n int) {
+	p.unchargedWork += n
+	p.t.SpendSteps(p.unchargedWork / 2)
+	p.unchargedWork %= 2
 }
 
 // search finds the first match at or after s, or only at s if it is anchored.
-func (p *matcher) search(s int, anchored bool) (from, end int) {
+func (p *patternMatcher) search(s int, anchored bool) (from, end int) {
 	literal := p.firstLiteral()
 	for ; s <= len(p.text); s++ {
 		if literal >= 0 && !anchored {
@@ -345,7 +345,7 @@ func (p *matcher) search(s int, anchored bool) (from, end int) {
 			p.t.SpendBytes(skip)
 			s += skip
 		}
-		if end = p.at(s); end != noMatch || anchored {
+		if end = p.matchAt(s); end != noMatch || anchored {
 			return s, end
 		}
 	}
@@ -353,7 +353,7 @@ func (p *matcher) search(s int, anchored bool) (from, end int) {
 }
 
 // firstLiteral returns the byte that every match starts with, or -1.
-func (p *matcher) firstLiteral() int {
+func (p *patternMatcher) firstLiteral() int {
 	if p.pattern == "" || strings.IndexByte(patternSpecials+")", p.pattern[0]) >= 0 ||
 		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {
 		return -1

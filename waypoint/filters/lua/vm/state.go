@@ -9,10 +9,10 @@ import (
 
 // The errors that abort a task. Scripts cannot catch them.
 var (
-	ErrSteps    = errors.New("the script exceeded its limit of execution steps")
-	ErrMemory   = errors.New("the script exceeded the available memory")
-	ErrNesting  = errors.New("the script nested coroutines or library callbacks too deeply")
-	ErrInternal = errors.New("internal error in the Lua interpreter")
+	ErrStepLimit    = errors.New("the script exceeded its limit of execution steps")
+	ErrMemoryLimit  = errors.New("the script exceeded the available memory")
+	ErrNestingLimit = errors.New("the script nested coroutines or library callbacks too deeply")
+	ErrInternal     = errors.New("internal error in the Lua interpreter")
 )
 
 // Error is an error that a script raised or caused, or the reason why its task
@@ -25,16 +25,16 @@ type Error struct {
 	// interpreter does not provide.
 	Unsupported bool
 
-	value Value
-	where string // the position in the script at which the task was aborted
+	value    Value
+	position string // the position in the script at which the task was aborted
 }
 
 // Error returns the message. It is safe to call without the state's lock.
 func (e *Error) Error() string {
 	if e.Aborted != nil {
-		return e.where + e.Aborted.Error()
+		return e.position + e.Aborted.Error()
 	}
-	if text, ok := e.value.Text(); ok {
+	if text, ok := e.value.AsString(); ok {
 		return text
 	}
 	return fmt.Sprintf("(error object is a %s value)", e.value.Kind())
@@ -53,41 +53,41 @@ func Abort(reason error) { panic(&Error{Aborted: reason}) }
 // yields or calls [Thread.Wait].
 type State struct {
 	sync.Mutex
-	account
+	memoryAccount
 
 	// Registry keeps values that only the host refers to.
 	Registry *Table
 	// Print receives the output of print and io.write. It may be nil.
 	Print func(t *Thread, text string)
 
-	globals  *Table
-	typeMeta [kindCell]*Table  // the metatables that all values of a type share
-	events   [eventCount]Value // the names of metamethods
-	chars    [256]*str         // strings of one byte
-	random   *rand.PCG
+	globals    *Table
+	typeMeta   [kindCell]*Table  // the metatables that all values of a type share
+	eventNames [eventCount]Value // the names of metamethods
+	chars      [256]*luaString   // strings of one byte
+	random     *rand.PCG
 
 	// These fields belong to the task that is running.
 	current *Thread // nil if no task is running
 	steps   int     // what the task may still spend
 	depth   int     // how many interpreter loops are on the Go stack
 
-	tasks *Thread // the list of open tasks
-	spare *Thread // a closed task, for reuse
-	gray  []Value // for reuse by measure
+	tasks     *Thread // the list of open tasks
+	spareTask *Thread // a closed task, for reuse
+	gray      []Value // for reuse by measure
 
 	// appending is the result of the last long concatenation, and appendBuffer
 	// is its memory. See join.
-	appending    *str
-	appendBuffer []byte
+	lastConcat    *luaString
+	lastConcatBuf []byte
 }
 
 // New returns a State with the standard library. It reserves its memory from
 // budget, starting with its first task.
 func New(budget Budget) *State {
-	s := &State{account: account{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
+	s := &State{memoryAccount: memoryAccount{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
 	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
 	for e := range eventCount {
-		s.events[e] = s.String(e.String())
+		s.eventNames[e] = s.String(e.String())
 	}
 	s.openLibraries()
 	return s
@@ -97,41 +97,41 @@ func New(budget Budget) *State {
 func (s *State) Globals() *Table { return s.globals }
 
 // Close releases the state's reservation. All its tasks must be closed.
-func (s *State) Close() { s.reserve(0) }
+func (s *State) Close() { s.setReservation(0) }
 
 // bytesPerStep is how many bytes can be copied or compared in about the time of
 // one instruction.
 const bytesPerStep = 32
 
 // Spend charges n steps to the running task, and aborts it if it has none left.
-func (s *State) Spend(n int) {
+func (s *State) SpendSteps(n int) {
 	if s.steps -= n; s.steps < 0 && s.current != nil {
-		Abort(ErrSteps)
+		Abort(ErrStepLimit)
 	}
 }
 
 // SpendBytes charges the steps for copying or comparing n bytes.
-func (s *State) SpendBytes(n int) { s.Spend(n / bytesPerStep) }
+func (s *State) SpendBytes(n int) { s.SpendSteps(n / bytesPerStep) }
 
 // spendOn charges the steps for comparing v with another value.
-func (s *State) spendOn(v Value) {
+func (s *State) spendOnCompare(v Value) {
 	if o := v.str(); o != nil {
 		s.SpendBytes(len(o.text))
 	}
 }
 
 // Grant lets the running task spend n more steps.
-func (s *State) Grant(n int) { s.steps += n }
+func (s *State) GrantSteps(n int) { s.steps += n }
 
 // NewTask returns a thread on which the host can run a function. host is
 // available to natives through [Thread.Host]. The caller must close the task.
 func (s *State) NewTask(host any) *Thread {
-	t := s.spare
-	if s.spare = nil; t == nil {
+	t := s.spareTask
+	if s.spareTask = nil; t == nil {
 		t = &Thread{State: s}
 		t.task = t
 	}
-	t.host, t.status, t.nextTask = host, suspended, s.tasks
+	t.host, t.status, t.nextTask = host, statusSuspended, s.tasks
 	if s.tasks != nil {
 		s.tasks.previousTask = t
 	}
@@ -156,12 +156,12 @@ func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
 	err := t.resume(func() { push(t) })
 	t.allocated += s.total
 	if err != nil {
-		if err.Aborted != nil && err.where == "" {
-			err.where = t.position()
+		if err.Aborted != nil && err.position == "" {
+			err.position = t.position()
 		}
 		return false, err
 	}
-	return t.status == suspended, nil
+	return t.status == statusSuspended, nil
 }
 
 // Wait unlocks the state while f runs, so that other tasks can use it. f must
@@ -190,15 +190,15 @@ func (s *State) CloseTask(t *Thread) {
 	} else {
 		s.tasks = t.nextTask
 	}
-	s.finished += t.allocated
+	s.closedTaskBytes += t.allocated
 	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.exposed
-	*t = Thread{State: s, task: t, status: dead}
+	*t = Thread{State: s, task: t, status: statusDead}
 	if reusable && len(stack) <= 256 && len(frames) <= 32 {
 		clear(stack)
 		clear(frames)
-		t.stack, t.frames, s.spare = stack, frames[:0], t
+		t.stack, t.frames, s.spareTask = stack, frames[:0], t
 	}
-	if s.finished > max(s.live/4, slack) || s.reserved == 0 {
+	if s.closedTaskBytes > max(s.live/4, slackBytes) || s.reserved == 0 {
 		s.measure()
 		s.reserveFor(s.live) // If this fails, so does the next task that allocates.
 	}

@@ -50,7 +50,7 @@ type expr struct {
 }
 
 // multiple reports whether e can have any number of values.
-func (e *expr) multiple() bool { return e.kind == exprCall || e.kind == exprVarargs }
+func (e *expr) isMultiValue() bool { return e.kind == exprCall || e.kind == exprVarargs }
 
 type stmtKind uint8
 

@@ -14,22 +14,22 @@ type Table struct {
 	array []Value
 	// entries keeps the key of a removed value until the next rehash, so that
 	// a traversal can continue from it.
-	entries []entry
+	entries []tableEntry
 	// index is an open-addressing hash table of positions in entries, plus
 	// one. It is nil if entries is short enough for a linear search.
-	index   []int32
-	meta    *Table
-	numeric int32 // how many keys in entries are numbers
-	mark    uint32
+	index       []int32
+	meta        *Table
+	numericKeys int32 // how many keys in entries are numbers
+	mark        uint32
 }
 
-type entry struct {
+type tableEntry struct {
 	key, value Value
 	hash       uint32
 }
 
 // maxLinear is the largest number of entries that are searched without an index.
-const maxLinear = 8
+const maxLinearEntries = 8
 
 // NewTable returns an empty table with capacity for the given number of array
 // elements and other entries.
@@ -47,7 +47,7 @@ func (s *State) NewTable(array, entries int) *Table {
 }
 
 func indexLen(entries int) int {
-	if entries <= maxLinear {
+	if entries <= maxLinearEntries {
 		return 0
 	}
 	return 1 << bits.Len(uint(entries+entries/2))
@@ -57,7 +57,7 @@ func entriesSize(entries int) int { return entries*entrySize + 4*indexLen(entrie
 
 func hashOf(key Value) uint32 {
 	if s := key.str(); s != nil {
-		return s.hashed()
+		return s.cachedHash()
 	}
 	if key.isNumber() && key.float() == 0 {
 		return 0 // 0 and -0 are the same key.
@@ -109,7 +109,7 @@ func (t *Table) Get(key Value) Value {
 }
 
 // Field returns the value of a string key, without metamethods.
-func (t *Table) Field(name string) Value { return t.Get((&str{text: name}).value()) }
+func (t *Table) Field(name string) Value { return t.Get((&luaString{text: name}).value()) }
 
 // Next returns the entry that follows key in a traversal, which starts with the
 // key nil. At the end it returns a nil key. It raises an error if key is not in
@@ -119,7 +119,7 @@ func (t *Thread) Next(table *Table, key Value) (next, value Value) {
 	if i, ok := arrayIndex(key, len(table.array)); ok {
 		position = i + 1
 	} else if !key.IsNil() {
-		t.spendOn(key)
+		t.spendOnCompare(key)
 		i := table.find(key, hashOf(key))
 		// The array shrinks when a traversal removes its last element.
 		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {
@@ -158,7 +158,7 @@ func (s *State) Set(t *Table, key, v Value) {
 		switch {
 		case ok && i < len(t.array):
 			t.array[i] = v
-			t.trim()
+			t.trimArray()
 			return
 		case ok && v.IsNil():
 			return
@@ -167,9 +167,9 @@ func (s *State) Set(t *Table, key, v Value) {
 			continue
 		case ok:
 			t.array = append(t.array, v)
-			if t.numeric > 0 {
-				t.take(key)
-				s.absorb(t)
+			if t.numericKeys > 0 {
+				t.removeKey(key)
+				s.moveToArray(t)
 			}
 			return
 		}
@@ -182,7 +182,7 @@ func (s *State) Set(t *Table, key, v Value) {
 			s.growEntries(t, 1)
 			continue
 		default:
-			t.insert(entry{key, v, hash})
+			t.insert(tableEntry{key, v, hash})
 		}
 		return
 	}
@@ -191,7 +191,7 @@ func (s *State) Set(t *Table, key, v Value) {
 // setItem sets element i of a table that is being constructed. Preceding nils
 // stay in the array, so that #{1, nil, 3} is 3 as in LuaJIT.
 func (s *State) setItem(t *Table, i int, v Value) {
-	if i > len(t.array) && i <= cap(t.array) && t.numeric == 0 && !v.IsNil() {
+	if i > len(t.array) && i <= cap(t.array) && t.numericKeys == 0 && !v.IsNil() {
 		t.array = t.array[:i]
 	}
 	s.Set(t, Int(i), v)
@@ -202,14 +202,14 @@ func (s *State) setItems(t *Table, first int, values []Value) {
 	if n := first - 1 + len(values); n > cap(t.array) {
 		s.resizeArray(t, n)
 	}
-	s.Spend(len(values))
+	s.SpendSteps(len(values))
 	for i, v := range values {
 		s.setItem(t, first+i, v)
 	}
 }
 
 // trim removes trailing nils from the array.
-func (t *Table) trim() {
+func (t *Table) trimArray() {
 	n := len(t.array)
 	for n > 0 && t.array[n-1].IsNil() {
 		n--
@@ -218,23 +218,23 @@ func (t *Table) trim() {
 }
 
 // take removes a numeric key from entries altogether and returns its value.
-func (t *Table) take(key Value) Value {
+func (t *Table) removeKey(key Value) Value {
 	i := t.find(key, hashOf(key))
 	if i < 0 {
 		return Value{}
 	}
 	v := t.entries[i].value
 	t.entries[i].key, t.entries[i].value = Value{}, Value{}
-	t.numeric--
+	t.numericKeys--
 	return v
 }
 
 // absorb moves the keys that continue the array from entries into the array. It
 // counts the memory last, because an abort must leave the table consistent.
-func (s *State) absorb(t *Table) {
+func (s *State) moveToArray(t *Table) {
 	capacity := cap(t.array)
 	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {
-		t.array = append(t.array, t.take(key))
+		t.array = append(t.array, t.removeKey(key))
 	}
 	if cap(t.array) > capacity {
 		s.alloc(cap(t.array) * valueSize)
@@ -259,10 +259,10 @@ func (s *State) growArray(t *Table) {
 	t.array = nil
 	for i, v := range old {
 		if key := Int(i + 1); !v.IsNil() {
-			t.insert(entry{key, v, hashOf(key)})
+			t.insert(tableEntry{key, v, hashOf(key)})
 		}
 	}
-	s.absorb(t)
+	s.moveToArray(t)
 }
 
 func (s *State) resizeArray(t *Table, capacity int) {
@@ -285,7 +285,7 @@ func (s *State) growEntries(t *Table, n int) {
 
 func (t *Table) rehash(capacity int) {
 	old := t.entries
-	t.entries, t.index, t.numeric = make([]entry, 0, capacity), nil, 0
+	t.entries, t.index, t.numericKeys = make([]tableEntry, 0, capacity), nil, 0
 	if n := indexLen(capacity); n > 0 {
 		t.index = make([]int32, n)
 	}
@@ -297,10 +297,10 @@ func (t *Table) rehash(capacity int) {
 }
 
 // insert adds a key that is not in the table. There must be capacity for it.
-func (t *Table) insert(e entry) {
+func (t *Table) insert(e tableEntry) {
 	t.entries = append(t.entries, e)
 	if e.key.isNumber() {
-		t.numeric++
+		t.numericKeys++
 	}
 	if t.index != nil {
 		mask := uint32(len(t.index) - 1)

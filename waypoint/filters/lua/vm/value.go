@@ -89,10 +89,10 @@ func (v Value) Table() *Table { return (*Table)(v.object(KindTable)) }
 // Userdata returns v as a userdata object, or nil if it is not one.
 func (v Value) Userdata() *Userdata { return (*Userdata)(v.object(KindUserdata)) }
 
-func (v Value) str() *str           { return (*str)(v.object(KindString)) }
+func (v Value) str() *luaString     { return (*luaString)(v.object(KindString)) }
 func (v Value) function() *function { return (*function)(v.object(KindFunction)) }
 func (v Value) thread() *Thread     { return (*Thread)(v.object(KindThread)) }
-func (v Value) cell() *cell         { return (*cell)(v.object(kindCell)) }
+func (v Value) cell() *upvalueCell  { return (*upvalueCell)(v.object(kindCell)) }
 
 // Value returns t as a Value.
 func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable)} }
@@ -100,14 +100,14 @@ func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable
 // Value returns u as a Value.
 func (u *Userdata) Value() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
 
-func (s *str) value() Value      { return Value{unsafe.Pointer(s), uint64(KindString)} }
-func (f *function) value() Value { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
-func (t *Thread) value() Value   { return Value{unsafe.Pointer(t), uint64(KindThread)} }
-func (c *cell) value() Value     { return Value{unsafe.Pointer(c), uint64(kindCell)} }
+func (s *luaString) value() Value   { return Value{unsafe.Pointer(s), uint64(KindString)} }
+func (f *function) value() Value    { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
+func (t *Thread) value() Value      { return Value{unsafe.Pointer(t), uint64(KindThread)} }
+func (c *upvalueCell) value() Value { return Value{unsafe.Pointer(c), uint64(kindCell)} }
 
 // Text returns a string, or a number formatted as Lua does. It returns false
 // for any other value.
-func (v Value) Text() (string, bool) {
+func (v Value) AsString() (string, bool) {
 	if s := v.str(); s != nil {
 		return s.text, true
 	}
@@ -142,7 +142,7 @@ func rawEqual(a, b Value) bool {
 }
 
 // str is a Lua string. Strings are not interned.
-type str struct {
+type luaString struct {
 	text string
 	size int    // the bytes that text keeps alive
 	hash uint32 // 0 until it is needed
@@ -152,18 +152,18 @@ type str struct {
 // hashSeed is random so that clients cannot choose colliding table keys.
 var hashSeed = maphash.MakeSeed()
 
-func hashText(text string) uint32 { return uint32(maphash.String(hashSeed, text)) | 1<<31 }
+func hashString(text string) uint32 { return uint32(maphash.String(hashSeed, text)) | 1<<31 }
 
-func (s *str) hashed() uint32 {
+func (s *luaString) cachedHash() uint32 {
 	if s.hash == 0 {
-		s.hash = hashText(s.text)
+		s.hash = hashString(s.text)
 	}
 	return s.hash
 }
 
 // shortStr stores a short string in a single allocation.
-type shortStr struct {
-	str
+type shortLuaString struct {
+	luaString
 	bytes [16]byte
 }
 
@@ -177,22 +177,22 @@ func (s *State) String(text string) Value {
 			*c = s.shortString(text)
 		}
 		return (*c).value()
-	case len(text) <= len(shortStr{}.bytes):
+	case len(text) <= len(shortLuaString{}.bytes):
 		return s.shortString(text).value()
 	}
 	b := s.allocBytes(len(text))
 	copy(b, text)
-	return ownString(b)
+	return adoptString(b)
 }
 
 // Bytes returns a Lua string with a copy of b.
-func (s *State) Bytes(b []byte) Value { return s.String(view(b)) }
+func (s *State) Bytes(b []byte) Value { return s.String(unsafeString(b)) }
 
-func (s *State) shortString(text string) *str {
-	s.alloc(stringSize + len(shortStr{}.bytes))
-	o := &shortStr{}
-	o.text, o.size = view(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
-	return &o.str
+func (s *State) shortString(text string) *luaString {
+	s.alloc(stringSize + len(shortLuaString{}.bytes))
+	o := &shortLuaString{}
+	o.text, o.size = unsafeString(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
+	return &o.luaString
 }
 
 // allocBytes returns counted memory for a string of n bytes.
@@ -204,10 +204,10 @@ func (s *State) allocBytes(n int) []byte {
 
 // ownString turns b into a Lua string. b must already be counted, and its first
 // len(b) bytes must not change afterwards.
-func ownString(b []byte) Value { return (&str{text: view(b), size: cap(b)}).value() }
+func adoptString(b []byte) Value { return (&luaString{text: unsafeString(b), size: cap(b)}).value() }
 
 // view returns b as a string without copying it.
-func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+func unsafeString(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
 
 // Native is a function written in Go. It reads its arguments from t, pushes its
 // results and returns their number.
@@ -215,15 +215,15 @@ type Native func(t *Thread) int
 
 // function is a Lua closure or a Native.
 type function struct {
-	proto    *proto // nil for a Native
+	proto    *funcProto // nil for a Native
 	native   Native
-	upvalues []*cell
+	upvalues []*upvalueCell
 	env      *Table
 	mark     uint32
 }
 
 // cell holds a local variable that a closure has captured.
-type cell struct {
+type upvalueCell struct {
 	v    Value
 	mark uint32
 }
@@ -234,7 +234,7 @@ func (s *State) Function(f Native, keep ...Value) Value {
 	s.alloc(functionSize + nativeSize + len(keep)*(8+cellSize))
 	fn := &function{native: f, env: s.globals}
 	for _, v := range keep {
-		fn.upvalues = append(fn.upvalues, &cell{v: v})
+		fn.upvalues = append(fn.upvalues, &upvalueCell{v: v})
 	}
 	return fn.value()
 }

@@ -38,7 +38,7 @@ func evaluate(s *State, steps int, source string, args ...string) (string, error
 	}
 	var results []string
 	for _, v := range task.stack[:task.top] {
-		text, ok := v.Text()
+		text, ok := v.AsString()
 		if !ok {
 			text = cmp.Or(map[Kind]string{KindFalse: "false", KindTrue: "true"}[v.Kind()], v.Kind().String())
 		}
@@ -73,7 +73,7 @@ func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 	const programs = 100
 	finished := 0
 	for seed := range uint64(programs) {
-		outputs := strings.Split(runGenerated(t, generate(seed)), " ; ")
+		outputs := strings.Split(runGenerated(t, generateProgram(seed)), " ; ")
 		if last := outputs[len(outputs)-1]; strings.HasPrefix(last, "true ") {
 			finished++
 		} else if !strings.HasPrefix(last, "false ") {
@@ -85,7 +85,7 @@ func TestGeneratedProgramsMostlyRunToTheEnd(t *testing.T) {
 	}
 }
 
-func TestPrograms(t *testing.T) {
+func TestLanguageEdgeCases(t *testing.T) {
 	for _, c := range []struct{ name, source, want string }{
 		{"deep recursion", `local function f(n) return n == 0 and 0 or 1 + f(n - 1) end return f(19000)`, "19000"},
 		{"tail calls", `local function f(n) if n == 0 then return "done" end return f(n - 1) end return f(1e5)`, "done"},
@@ -146,28 +146,28 @@ func TestTableMatchesModel(t *testing.T) {
 func TestLimitsCannotBeCaught(t *testing.T) {
 	const big = `local big = ("x"):rep(1e5) `
 	for source, want := range map[string]error{
-		`while true do end`:                                            ErrSteps,
-		`::again:: goto again`:                                         ErrSteps,
-		`local function f() return f() end f()`:                        ErrSteps,
-		`("a"):rep(1e4):match("a*a*a*a*b")`:                            ErrSteps,
-		`table.move({}, 1, 2e9, 1)`:                                    ErrSteps,
-		`table.insert({}, -2e9, 1)`:                                    ErrSteps,
-		big + `for i = 1, 1e4 do big:upper() end`:                      ErrSteps,
-		big + `for i = 1, 1e4 do big:find("y") end`:                    ErrSteps,
-		big + `for i = 1, 1e4 do tonumber(big) end`:                    ErrSteps,
-		big + `for i = 1, 1e4 do local _ = big < big end`:              ErrSteps,
-		big + `big:find("[" .. ("y"):rep(1e4) .. "x]*z")`:              ErrSteps,
-		`local s = "x" while true do s = s .. s end`:                   ErrMemory,
-		`("x"):rep(1e10)`:                                              ErrMemory,
-		`require("table.new")(2e9, 2e9)`:                               ErrMemory,
-		`local t = {} for i = 1, 1e9 do t[i] = i end`:                  ErrMemory,
-		`local t while true do t = {t} end`:                            ErrMemory,
-		`local f while true do local g = f f = function() g() end end`: ErrMemory,
-		big + `big:gsub("x", big)`:                                     ErrMemory,
-		big + `table.concat({big:byte(1, 1000)}, big)`:                 ErrMemory,
-		`loadstring(("f()"):rep(3e4))`:                                 ErrMemory,
-		`local function f() ("x"):gsub(".", f) end f()`:                ErrNesting,
-		`local function f() coroutine.wrap(f)() end f()`:               ErrNesting,
+		`while true do end`:                                            ErrStepLimit,
+		`::again:: goto again`:                                         ErrStepLimit,
+		`local function f() return f() end f()`:                        ErrStepLimit,
+		`("a"):rep(1e4):match("a*a*a*a*b")`:                            ErrStepLimit,
+		`table.move({}, 1, 2e9, 1)`:                                    ErrStepLimit,
+		`table.insert({}, -2e9, 1)`:                                    ErrStepLimit,
+		big + `for i = 1, 1e4 do big:upper() end`:                      ErrStepLimit,
+		big + `for i = 1, 1e4 do big:find("y") end`:                    ErrStepLimit,
+		big + `for i = 1, 1e4 do tonumber(big) end`:                    ErrStepLimit,
+		big + `for i = 1, 1e4 do local _ = big < big end`:              ErrStepLimit,
+		big + `big:find("[" .. ("y"):rep(1e4) .. "x]*z")`:              ErrStepLimit,
+		`local s = "x" while true do s = s .. s end`:                   ErrMemoryLimit,
+		`("x"):rep(1e10)`:                                              ErrMemoryLimit,
+		`require("table.new")(2e9, 2e9)`:                               ErrMemoryLimit,
+		`local t = {} for i = 1, 1e9 do t[i] = i end`:                  ErrMemoryLimit,
+		`local t while true do t = {t} end`:                            ErrMemoryLimit,
+		`local f while true do local g = f f = function() g() end end`: ErrMemoryLimit,
+		big + `big:gsub("x", big)`:                                     ErrMemoryLimit,
+		big + `table.concat({big:byte(1, 1000)}, big)`:                 ErrMemoryLimit,
+		`loadstring(("f()"):rep(3e4))`:                                 ErrMemoryLimit,
+		`local function f() ("x"):gsub(".", f) end f()`:                ErrNestingLimit,
+		`local function f() coroutine.wrap(f)() end f()`:               ErrNestingLimit,
 	} {
 		for _, catch := range []string{"pcall(f)", "xpcall(f, print)", "coroutine.resume(coroutine.create(f))", "load(f)"} {
 			_, err := evaluate(New(&fixedBudget{limit: 4 << 20}), 2e6, "local function f() "+source+" end "+catch)
@@ -179,7 +179,7 @@ func TestLimitsCannotBeCaught(t *testing.T) {
 }
 
 // Garbage does not count against the budget, however much of it there is.
-func TestGarbageIsFree(t *testing.T) {
+func TestGarbageIsNotCharged(t *testing.T) {
 	for _, source := range []string{
 		`for i = 1, 1000 do local s = ("x"):rep(1e5) end`,
 		`local all = {} for i = 1, 40 do all[i] = {[1e6] = true} end`,

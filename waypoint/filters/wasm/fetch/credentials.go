@@ -15,13 +15,13 @@ import (
 
 // pullSecret is the keychain of an image pull secret. It ignores credential
 // helpers, because a secret must not make the proxy run a program.
-type pullSecret struct{ file configfile.ConfigFile }
+type secretKeychain struct{ file configfile.ConfigFile }
 
-func keychain(secret string) (authn.Keychain, error) {
+func newKeychain(secret string) (authn.Keychain, error) {
 	if secret == "" {
 		return authn.DefaultKeychain, nil
 	}
-	s := &pullSecret{}
+	s := &secretKeychain{}
 	if err := s.file.LoadFromReader(strings.NewReader(secret)); err != nil {
 		// The library's error may quote the secret.
 		return nil, errors.New("image pull secret is not a valid Docker config JSON file")
@@ -32,7 +32,7 @@ func keychain(secret string) (authn.Keychain, error) {
 // Resolve implements [authn.Keychain]. Like the kubelet, it prefers the entry
 // with the longest matching repository path. Like Docker, it falls back to any
 // entry for the same host, such as "https://host/v1/".
-func (s *pullSecret) Resolve(r authn.Resource) (authn.Authenticator, error) {
+func (s *secretKeychain) Resolve(r authn.Resource) (authn.Authenticator, error) {
 	auth, best := authn.Anonymous, -1
 	repository := strings.TrimPrefix(r.String(), r.RegistryStr()) + "/"
 	for _, key := range slices.Sorted(maps.Keys(s.file.AuthConfigs)) {
@@ -57,14 +57,14 @@ func (s *pullSecret) Resolve(r authn.Resource) (authn.Authenticator, error) {
 }
 
 var (
-	userInfo = regexp.MustCompile(`://[^/?#"]*@`)
-	query    = regexp.MustCompile(`\?(?:[^"\\]|\\.)*`)
+	userInfoPattern = regexp.MustCompile(`://[^/?#"]*@`)
+	queryPattern    = regexp.MustCompile(`\?(?:[^"\\]|\\.)*`)
 )
 
 // Redact removes the user information and the query from a URL, or from the
 // quoted URLs in a message. Both often hold credentials.
 func Redact(text string) string {
-	return query.ReplaceAllString(userInfo.ReplaceAllString(text, "://"), "")
+	return queryPattern.ReplaceAllString(userInfoPattern.ReplaceAllString(text, "://"), "")
 }
 
 // A redactedError hides the credentials in the URLs that net/http reports,

@@ -23,12 +23,12 @@ func (e *forbiddenError) Error() string {
 }
 
 // admit refuses what is forbidden. It sees an address after names have been resolved, just before the connection is made.
-func (f *Fetcher) admit(_, address string, _ syscall.RawConn) error {
+func (f *Fetcher) checkAddress(_, address string, _ syscall.RawConn) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return err
 	}
-	if netguard.IsMetadata(to.Addr()) || to == f.barred {
+	if netguard.IsMetadata(to.Addr()) || to == f.testBlockedAddr {
 		return &forbiddenError{to.Addr(), "it is a link-local or cloud metadata address"}
 	}
 	for _, p := range f.Blocked {
@@ -44,10 +44,10 @@ func (f *Fetcher) admit(_, address string, _ syscall.RawConn) error {
 const dialTimeout = 10 * time.Second
 
 // transport is for the server of a module, and for those that it sends on to.
-func (f *Fetcher) transport(host string) *http.Transport {
-	d := &net.Dialer{Timeout: dialTimeout, Control: f.admit}
+func (f *Fetcher) newTransport(host string) *http.Transport {
+	d := &net.Dialer{Timeout: dialTimeout, Control: f.checkAddress}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: 10 * time.Second, ForceAttemptHTTP2: true,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: f.insecure(host)}, //nolint:gosec // only for hosts that the operator has named
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: f.isInsecure(host)}, //nolint:gosec // only for hosts that the operator has named
 	}
 }

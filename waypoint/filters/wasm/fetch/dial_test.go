@@ -18,28 +18,28 @@ func TestForbiddenAddresses(t *testing.T) {
 		"100.100.100.200:80": true, "168.63.129.16:80": true, "[fd00:ec2::254]:80": true, "[fd20:ce::254]:80": true,
 		"10.96.0.1:443": false, "100.100.100.201:80": false, "127.0.0.1:5000": false, "[2001:db8::1]:443": false,
 	} {
-		var refusal *forbiddenError
-		if err := new(Fetcher).admit("tcp", address, nil); errors.As(err, &refusal) != want || !want && err != nil {
+		var forbidden *forbiddenError
+		if err := new(Fetcher).checkAddress("tcp", address, nil); errors.As(err, &forbidden) != want || !want && err != nil {
 			t.Errorf("%s: %v", address, err)
 		}
 	}
 }
 
 // A forbidden address is not dialled, whoever names it, and nobody is asked a second time.
-func TestNobodySendsToAForbiddenAddress(t *testing.T) {
-	barred := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s has arrived", r.URL) }))
-	defer barred.Close()
+func TestForbiddenAddressIsNeverDialed(t *testing.T) {
+	blocked := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Errorf("%s has arrived", r.URL) }))
+	defer blocked.Close()
 	var redirects atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/v2/" { // a registry is asked for that first
 			redirects.Add(1)
-			http.Redirect(w, r, barred.URL+"/secret", http.StatusFound)
+			http.Redirect(w, r, blocked.URL+"/secret", http.StatusFound)
 		}
 	}))
 	defer server.Close()
-	f := &Fetcher{Pause: time.Millisecond, barred: netip.MustParseAddrPort(barred.Listener.Addr().String())}
-	for url, want := range map[string]int64{barred.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1} {
-		_, err := f.Module(t.Context(), Source{URL: url})
+	f := &Fetcher{RetryDelay: time.Millisecond, testBlockedAddr: netip.MustParseAddrPort(blocked.Listener.Addr().String())}
+	for url, want := range map[string]int64{blocked.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1} {
+		_, err := f.FetchModule(t.Context(), Source{URL: url})
 		if n := redirects.Swap(0); err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
 			t.Errorf("%s: %v, after %d redirects", url, err, n)
 		}

@@ -29,7 +29,7 @@ import (
 const MaxBytes = 256 << 20
 
 // Tries are how often a server is asked that fails, first after half a second and then after twice as long each time.
-const Tries = 5
+const MaxAttempts = 5
 
 // Source is where a module comes from.
 type Source struct {
@@ -48,9 +48,9 @@ type Source struct {
 // Fetcher fetches modules. It may be used from any goroutine.
 type Fetcher struct {
 	// Insecure are hosts whose certificates are not checked, and registries that are asked over plain HTTP; "*": all (Istio's WASM_INSECURE_REGISTRIES).
-	Insecure []string
+	InsecureHosts []string
 	// Pause is before the second try; 0: half a second.
-	Pause time.Duration
+	RetryDelay time.Duration
 	// Blocked lists address ranges that are never dialed, in addition to cloud
 	// metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
 	Blocked []netip.Prefix
@@ -59,11 +59,11 @@ type Fetcher struct {
 	MaxBytes int64
 
 	// barred is forbidden too. Tests have a server there, so that they need not aim at a real metadata service.
-	barred netip.AddrPort
+	testBlockedAddr netip.AddrPort
 }
 
 // Module downloads a module. Its errors contain no credentials and no queries.
-func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
+func (f *Fetcher) FetchModule(ctx context.Context, s Source) ([]byte, error) {
 	limit := cmp.Or(f.MaxBytes, MaxBytes)
 	s.MaxBytes = min(limit, cmp.Or(s.MaxBytes, limit))
 	module, err := f.download(ctx, s)
@@ -78,29 +78,29 @@ func (f *Fetcher) download(ctx context.Context, s Source) ([]byte, error) {
 	if err != nil {
 		return nil, errors.New("invalid module URL")
 	}
-	get := f.file
+	get := f.fetchFile
 	switch u.Scheme {
 	case "http", "https":
 	case "oci":
-		get = f.image
+		get = f.fetchImage
 	default:
 		return nil, fmt.Errorf("unsupported URL scheme %q: must be http, https or oci", u.Scheme)
 	}
 	if s.Timeout <= 0 {
 		s.Timeout = 30 * time.Second
 	}
-	pause := cmp.Or(f.Pause, 500*time.Millisecond)
-	client := &http.Client{Transport: f.transport(u.Host)}
+	pause := cmp.Or(f.RetryDelay, 500*time.Millisecond)
+	client := &http.Client{Transport: f.newTransport(u.Host)}
 	defer client.CloseIdleConnections()
 	for try := 1; ; try++ {
-		one, cancel := context.WithTimeout(ctx, s.Timeout)
-		module, err := get(one, client, u, s)
+		attemptCtx, cancel := context.WithTimeout(ctx, s.Timeout)
+		module, err := get(attemptCtx, client, u, s)
 		cancel()
-		var later *laterError
+		var retryable *retryableError
 		if err == nil && !strings.HasPrefix(string(module[:min(4, len(module))]), "\x00asm") {
 			return nil, errors.New("downloaded file is not a WebAssembly module")
 		}
-		if err == nil || !errors.As(err, &later) || try == Tries || ctx.Err() != nil {
+		if err == nil || !errors.As(err, &retryable) || try == MaxAttempts || ctx.Err() != nil {
 			return module, err
 		}
 		select {
@@ -112,45 +112,45 @@ func (f *Fetcher) download(ctx context.Context, s Source) ([]byte, error) {
 }
 
 // laterError may be another one when the server is asked again.
-type laterError struct{ error }
+type retryableError struct{ error }
 
-func (e *laterError) Unwrap() error { return e.error }
+func (e *retryableError) Unwrap() error { return e.error }
 
-func (f *Fetcher) insecure(host string) bool {
-	return slices.Contains(f.Insecure, "*") || slices.Contains(f.Insecure, host)
+func (f *Fetcher) isInsecure(host string) bool {
+	return slices.Contains(f.InsecureHosts, "*") || slices.Contains(f.InsecureHosts, host)
 }
 
 // file gets a module by HTTP.
-func (f *Fetcher) file(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
+func (f *Fetcher) fetchFile(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
 	q, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
 	if err != nil {
 		return nil, err
 	}
 	a, err := client.Do(q)
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyNetworkError(err)
 	}
 	defer func() { _ = a.Body.Close() }()
 	if a.StatusCode != http.StatusOK {
 		err := fmt.Errorf("server responded with status %d", a.StatusCode)
 		if a.StatusCode >= 500 && a.StatusCode != http.StatusNotImplemented {
-			return nil, &laterError{err}
+			return nil, &retryableError{err}
 		}
 		return nil, err
 	}
-	packed, err := readAll(a.Body, s.MaxBytes)
+	packed, err := readLimited(a.Body, s.MaxBytes)
 	if err != nil {
-		return nil, failed(err)
+		return nil, classifyNetworkError(err)
 	}
 	module, err := unpack(packed, s.MaxBytes)
 	if err != nil {
 		return nil, err
 	}
 	sum := sha256.Sum256(module)
-	return module, check(hex.EncodeToString(sum[:]), s.SHA256)
+	return module, verifyChecksum(hex.EncodeToString(sum[:]), s.SHA256)
 }
 
-func check(got, want string) error {
+func verifyChecksum(got, want string) error {
 	if want != "" && !strings.EqualFold(got, want) {
 		return fmt.Errorf("checksum mismatch: got %s, expected %s", got, want)
 	}
@@ -158,7 +158,7 @@ func check(got, want string) error {
 }
 
 // failed classifies a network error, and marks it for a retry if that may help.
-func failed(err error) error {
+func classifyNetworkError(err error) error {
 	if forbidden, ok := errors.AsType[*forbiddenError](err); ok {
 		return forbidden
 	}
@@ -169,7 +169,7 @@ func failed(err error) error {
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && op.Timeout() {
 		return err
 	}
-	return &laterError{err}
+	return &retryableError{err}
 }
 
 // A TooLargeError reports that a module exceeds the size limit.
@@ -184,7 +184,7 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("module is larger than %d MiB", e.Limit>>20)
 }
 
-func readAll(r io.Reader, limit int64) ([]byte, error) {
+func readLimited(r io.Reader, limit int64) ([]byte, error) {
 	out, err := io.ReadAll(io.LimitReader(r, limit+1))
 	if err == nil && int64(len(out)) > limit {
 		return nil, &TooLargeError{limit}

@@ -28,18 +28,18 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
-var module = []byte("\x00asm\x01\x00\x00\x00")
+var emptyModule = []byte("\x00asm\x01\x00\x00\x00")
 
-func packed(t *testing.T, names ...string) []byte {
+func tarGzip(t *testing.T, names ...string) []byte {
 	t.Helper()
 	var out bytes.Buffer
 	z := gzip.NewWriter(&out)
 	w := tar.NewWriter(z)
 	for _, n := range names {
-		if err := w.WriteHeader(&tar.Header{Name: n, Size: int64(len(module)), Mode: 0o644}); err != nil {
+		if err := w.WriteHeader(&tar.Header{Name: n, Size: int64(len(emptyModule)), Mode: 0o644}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := w.Write(module); err != nil {
+		if _, err := w.Write(emptyModule); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -49,26 +49,26 @@ func packed(t *testing.T, names ...string) []byte {
 	return out.Bytes()
 }
 
-func get(s Source) ([]byte, error) {
-	return (&Fetcher{Pause: time.Millisecond}).Module(context.Background(), s)
+func fetchModule(s Source) ([]byte, error) {
+	return (&Fetcher{RetryDelay: time.Millisecond}).FetchModule(context.Background(), s)
 }
 
 // Modules come as files, packed or not; a server that fails for a moment is asked again.
-func TestFiles(t *testing.T) {
-	asked := 0
+func TestFetchOverHTTP(t *testing.T) {
+	requests := 0
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		asked++
+		requests++
 		switch r.URL.Path {
 		case "/plain":
-			_, _ = w.Write(module)
+			_, _ = w.Write(emptyModule)
 		case "/packed":
-			_, _ = w.Write(packed(t, "x.wasm"))
+			_, _ = w.Write(tarGzip(t, "x.wasm"))
 		case "/later":
-			if asked < 3 {
+			if requests < 3 {
 				w.WriteHeader(http.StatusServiceUnavailable)
 				return
 			}
-			_, _ = w.Write(module)
+			_, _ = w.Write(emptyModule)
 		case "/page":
 			_, _ = io.WriteString(w, "<html>")
 		case "/down":
@@ -78,37 +78,37 @@ func TestFiles(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	sum := sha256.Sum256(module)
+	sum := sha256.Sum256(emptyModule)
 	for path, c := range map[string]struct {
 		sha, want string
-		asked     int
+		requests  int
 	}{
 		"/plain": {hex.EncodeToString(sum[:]), "", 1}, "/packed": {strings.ToUpper(hex.EncodeToString(sum[:])), "", 1}, "/later": {"", "", 3},
-		"/page": {"", "not a WebAssembly", 1}, "/down": {"", "status 502", Tries}, "/gone": {"", "status 404", 1},
+		"/page": {"", "not a WebAssembly", 1}, "/down": {"", "status 502", MaxAttempts}, "/gone": {"", "status 404", 1},
 		"/plain#": {"00", "expected 00", 1},
 	} {
-		asked = 0
-		got, err := get(Source{URL: server.URL + path, SHA256: c.sha})
-		if c.want == "" && (err != nil || !bytes.Equal(got, module)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || asked != c.asked {
-			t.Errorf("%s: %q, %v, asked %d times", path, got, err, asked)
+		requests = 0
+		got, err := fetchModule(Source{URL: server.URL + path, SHA256: c.sha})
+		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) || requests != c.requests {
+			t.Errorf("%s: %q, %v, asked %d times", path, got, err, requests)
 		}
 	}
-	if _, err := get(Source{URL: "file:///etc/passwd"}); err == nil || !strings.Contains(err.Error(), "scheme") {
+	if _, err := fetchModule(Source{URL: "file:///etc/passwd"}); err == nil || !strings.Contains(err.Error(), "scheme") {
 		t.Error(err)
 	}
 }
 
 // Plugins are published as images in three forms, and in registries that ask for a password.
-func TestImages(t *testing.T) {
+func TestFetchFromRegistry(t *testing.T) {
 	const user, password = "reader", "open"
-	ours := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
+	testRegistry := registry.New(registry.Logger(log.New(io.Discard, "", 0)))
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if u, p, _ := r.BasicAuth(); strings.Contains(r.URL.Path, "private") && (u != user || p != password) || r.URL.Path == "/v2/" && u == "" {
 			w.Header().Set("WWW-Authenticate", "Basic")
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
-		ours.ServeHTTP(w, r)
+		testRegistry.ServeHTTP(w, r)
 	}))
 	defer server.Close()
 	host := strings.TrimPrefix(server.URL, "http://")
@@ -131,56 +131,56 @@ func TestImages(t *testing.T) {
 		return d.Hex
 	}
 	secret := `{"auths": {"https://` + host + `/v1/": {"username": "reader", "password": "open"}}}`
-	docker := push("docker:1", types.DockerManifestSchema2, static.NewLayer(packed(t, "README"), types.DockerLayer), static.NewLayer(packed(t, "plugin.wasm"), types.DockerLayer))
-	push("oci:1", types.OCIManifestSchema1, static.NewLayer(packed(t, "./plugin.wasm"), types.OCILayer))
-	push("artifact:1", types.OCIManifestSchema1, static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"), static.NewLayer(module, moduleLayer))
-	push("private:1", types.OCIManifestSchema1, static.NewLayer(packed(t, "plugin.wasm"), types.OCILayer))
-	push("empty:1", types.OCIManifestSchema1, static.NewLayer(packed(t, "other"), types.OCILayer))
+	docker := push("docker:1", types.DockerManifestSchema2, static.NewLayer(tarGzip(t, "README"), types.DockerLayer), static.NewLayer(tarGzip(t, "plugin.wasm"), types.DockerLayer))
+	push("oci:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "./plugin.wasm"), types.OCILayer))
+	push("artifact:1", types.OCIManifestSchema1, static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"), static.NewLayer(emptyModule, moduleLayerType))
+	push("private:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "plugin.wasm"), types.OCILayer))
+	push("empty:1", types.OCIManifestSchema1, static.NewLayer(tarGzip(t, "other"), types.OCILayer))
 	for image, c := range map[string]struct{ secret, sha, want string }{
 		"docker:1": {secret, docker, ""}, "docker@sha256:" + docker: {secret, "", ""}, "oci:1": {secret, "", ""}, "artifact:1": {secret, "", ""}, "private:1": {secret, "", ""},
 		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "expected 00"}, "empty:1": {secret, "", "does not contain plugin.wasm"}, "none:1": {secret, "", "status 404"},
 		"oci:1?": {"{", "", "pull secret"},
 	} {
-		got, err := get(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
-		if c.want == "" && (err != nil || !bytes.Equal(got, module)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+		got, err := fetchModule(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
+		if c.want == "" && (err != nil || !bytes.Equal(got, emptyModule)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %q, %v", image, got, err)
 		}
 	}
 }
 
 // endless gives zeros, packed.
-type endless struct{}
+type zeroReader struct{}
 
-func (endless) Read(p []byte) (int, error) { clear(p); return len(p), nil }
+func (zeroReader) Read(p []byte) (int, error) { clear(p); return len(p), nil }
 
 // What is longer than a module may be is not read to its end.
-func TestTooLong(t *testing.T) {
+func TestOversizedModuleIsRejected(t *testing.T) {
 	var mebibyte bytes.Buffer // a file of gzip may have many members: to pack all of it would take longer than a fetch may
 	z := gzip.NewWriter(&mebibyte)
-	_, _ = io.CopyN(z, endless{}, 1<<20)
+	_, _ = io.CopyN(z, zeroReader{}, 1<<20)
 	_ = z.Close()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), MaxBytes>>20+1))
 	}))
 	defer server.Close()
-	if _, err := get(Source{URL: server.URL}); err == nil || !strings.Contains(err.Error(), "larger than 256 MiB") {
+	if _, err := fetchModule(Source{URL: server.URL}); err == nil || !strings.Contains(err.Error(), "larger than 256 MiB") {
 		t.Error(err)
 	}
 }
 
 // Whatever a server sends, it is unpacked or refused.
 func FuzzUnpack(f *testing.F) {
-	f.Add(module)
+	f.Add(emptyModule)
 	f.Add([]byte{0x1f, 0x8b, 8})
 	f.Add(append(make([]byte, 257), "ustar\x0000-------------------------"...))
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		_, _ = unpack(b, MaxBytes)
-		_, _ = pluginIn(bytes.NewReader(b), MaxBytes)
+		_, _ = extractFromLayer(bytes.NewReader(b), MaxBytes)
 	})
 }
 
 // A layer that is longer than a module may be is not asked for. One that becomes so when it is unpacked is not read to its end.
-func TestLongLayer(t *testing.T) {
+func TestOversizedLayerIsRejected(t *testing.T) {
 	const long = 300 << 20
 	digest := "sha256:" + strings.Repeat("a", 64)
 	blobs := 0
@@ -189,13 +189,13 @@ func TestLongLayer(t *testing.T) {
 		case strings.Contains(r.URL.Path, "/manifests/"):
 			w.Header().Set("Content-Type", string(types.OCIManifestSchema1))
 			_, _ = fmt.Fprintf(w, `{"schemaVersion": 2, "mediaType": %q, "config": {"mediaType": %q, "size": 2, "digest": %q}, "layers": [{"mediaType": %q, "size": %d, "digest": %q}]}`,
-				types.OCIManifestSchema1, types.OCIConfigJSON, "sha256:"+strings.Repeat("b", 64), moduleLayer, long, digest)
+				types.OCIManifestSchema1, types.OCIConfigJSON, "sha256:"+strings.Repeat("b", 64), moduleLayerType, long, digest)
 		case strings.Contains(r.URL.Path, "/blobs/"):
 			blobs++
 		}
 	}))
 	defer server.Close()
-	if _, err := get(Source{URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1"}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
+	if _, err := fetchModule(Source{URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1"}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
 		t.Errorf("%v, and the layer was asked for %d times", err, blobs)
 	}
 	in, out := io.Pipe()
@@ -203,10 +203,10 @@ func TestLongLayer(t *testing.T) {
 		z, _ := gzip.NewWriterLevel(out, gzip.BestSpeed)
 		w := tar.NewWriter(z)
 		_ = w.WriteHeader(&tar.Header{Name: "plugin.wasm", Size: long, Mode: 0o644})
-		_, err := io.CopyN(w, endless{}, long)
+		_, err := io.CopyN(w, zeroReader{}, long)
 		_ = out.CloseWithError(err) // the reader has left by then
 	}()
-	_, err := pluginIn(in, MaxBytes)
+	_, err := extractFromLayer(in, MaxBytes)
 	if _ = in.Close(); !errors.As(err, new(*TooLargeError)) {
 		t.Error(err)
 	}

@@ -16,74 +16,74 @@ import (
 )
 
 // moduleLayer is the type of the layer that holds an OCI artefact's module, unpacked.
-const moduleLayer = types.MediaType("application/vnd.module.wasm.content.layer.v1+wasm")
+const moduleLayerType = types.MediaType("application/vnd.module.wasm.content.layer.v1+wasm")
 
 // image gets a module out of a registry.
-func (f *Fetcher) image(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
+func (f *Fetcher) fetchImage(ctx context.Context, client *http.Client, u *url.URL, s Source) ([]byte, error) {
 	var options []name.Option
-	if f.insecure(u.Host) {
+	if f.isInsecure(u.Host) {
 		options = append(options, name.Insecure)
 	}
 	ref, err := name.ParseReference(u.Host+u.Path, options...)
 	if err != nil {
 		return nil, fmt.Errorf("invalid image name: %w", err)
 	}
-	keys, err := keychain(s.PullSecret)
+	keys, err := newKeychain(s.PullSecret)
 	if err != nil {
 		return nil, err
 	}
 	img, err := remote.Image(ref, remote.WithContext(ctx), remote.WithAuthFromKeychain(keys), remote.WithTransport(client.Transport), remote.WithRetryPredicate(func(error) bool { return false }))
 	if err != nil {
-		return nil, refused(err)
+		return nil, classifyRegistryError(err)
 	}
 	digest, err := img.Digest()
 	if err != nil {
-		return nil, refused(err)
+		return nil, classifyRegistryError(err)
 	}
-	if err := check(digest.Hex, s.SHA256); err != nil {
+	if err := verifyChecksum(digest.Hex, s.SHA256); err != nil {
 		return nil, err
 	}
-	module, err := moduleOf(img, s.MaxBytes)
+	module, err := extractModule(img, s.MaxBytes)
 	if err != nil {
-		return nil, refused(err)
+		return nil, classifyRegistryError(err)
 	}
 	return module, nil
 }
 
 // refused tells what the registry says from what another try may mend.
-func refused(err error) error {
-	var answer *transport.Error
+func classifyRegistryError(err error) error {
+	var respErr *transport.Error
 	switch {
-	case errors.Is(err, errForm):
+	case errors.Is(err, errNotPluginImage):
 		return err
-	case errors.As(err, &answer) && answer.StatusCode < 500:
-		return fmt.Errorf("registry responded with status %d", answer.StatusCode)
-	case errors.As(err, &answer):
-		return &laterError{fmt.Errorf("registry responded with status %d", answer.StatusCode)}
+	case errors.As(err, &respErr) && respErr.StatusCode < 500:
+		return fmt.Errorf("registry responded with status %d", respErr.StatusCode)
+	case errors.As(err, &respErr):
+		return &retryableError{fmt.Errorf("registry responded with status %d", respErr.StatusCode)}
 	}
-	return failed(err)
+	return classifyNetworkError(err)
 }
 
-var errForm = errors.New("image is not a Wasm plugin image")
+var errNotPluginImage = errors.New("image is not a Wasm plugin image")
 
 // moduleOf finds the module in an image: the layer of an artefact, or a file in the last layer.
-func moduleOf(img v1.Image, limit int64) ([]byte, error) {
+func extractModule(img v1.Image, limit int64) ([]byte, error) {
 	layers, err := img.Layers()
 	if err != nil {
 		return nil, err
 	}
 	if len(layers) == 0 {
-		return nil, fmt.Errorf("%w: it has no layers", errForm)
+		return nil, fmt.Errorf("%w: it has no layers", errNotPluginImage)
 	}
 	layer, packed := layers[len(layers)-1], true
 	for _, l := range layers {
-		if t, err := l.MediaType(); err == nil && t == moduleLayer {
+		if t, err := l.MediaType(); err == nil && t == moduleLayerType {
 			layer, packed = l, false
 		}
 	}
 	if packed {
 		if t, err := layer.MediaType(); err != nil || t != types.OCILayer && t != types.DockerLayer {
-			return nil, fmt.Errorf("%w: its last layer has media type %s", errForm, t)
+			return nil, fmt.Errorf("%w: its last layer has media type %s", errNotPluginImage, t)
 		}
 	}
 	if size, err := layer.Size(); err == nil && size > limit+tarOverhead {
@@ -97,11 +97,11 @@ func moduleOf(img v1.Image, limit int64) ([]byte, error) {
 	// The reader verifies the layer's digest only at its end, so read all of it
 	// before unpacking anything.
 	if !packed {
-		return readAll(r, limit)
+		return readLimited(r, limit)
 	}
-	blob, err := readAll(r, limit+tarOverhead)
+	blob, err := readLimited(r, limit+tarOverhead)
 	if err != nil {
 		return nil, err
 	}
-	return pluginIn(bytes.NewReader(blob), limit)
+	return extractFromLayer(bytes.NewReader(blob), limit)
 }

@@ -18,7 +18,7 @@ import (
 
 // A registry cannot replace the layer of an image that is pinned by its digest.
 func TestLayerDigestIsVerified(t *testing.T) {
-	for mediaType, layer := range map[types.MediaType][]byte{types.OCILayer: packed(t, "plugin.wasm"), moduleLayer: module} {
+	for mediaType, layer := range map[types.MediaType][]byte{types.OCILayer: tarGzip(t, "plugin.wasm"), moduleLayerType: emptyModule} {
 		manifest := fmt.Sprintf(`{"schemaVersion": 2, "config": {"mediaType": %q, "size": 2, "digest": "sha256:%x"},
 			"layers": [{"mediaType": %q, "size": %d, "digest": "sha256:%x"}]}`,
 			types.OCIConfigJSON, sha256.Sum256([]byte("{}")), mediaType, len(layer), sha256.Sum256(layer))
@@ -35,7 +35,7 @@ func TestLayerDigestIsVerified(t *testing.T) {
 					_, _ = w.Write([]byte(manifest))
 				}
 			}))
-			_, err := get(Source{URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest)))})
+			_, err := fetchModule(Source{URL: fmt.Sprintf("oci://%s/a@sha256:%x", server.Listener.Addr(), sha256.Sum256([]byte(manifest)))})
 			if (err != nil) != tampered || tampered && !strings.Contains(err.Error(), "checksum") {
 				t.Errorf("%s, tampered = %t: got error %v", mediaType, tampered, err)
 			}
@@ -54,7 +54,7 @@ func TestErrorsOmitCredentials(t *testing.T) {
 	}))
 	defer server.Close()
 	for _, path := range []string{"/abort?signature=made-up", "/redirect", `/abort?a="b"&c=made-up`} {
-		_, err := get(Source{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
+		_, err := fetchModule(Source{URL: "http://made-up:made-up@" + server.Listener.Addr().String() + path})
 		if err == nil || strings.Contains(err.Error(), "made-up") || !strings.Contains(err.Error(), "/abort") {
 			t.Errorf("%s: got error %v", path, err)
 		}
@@ -62,7 +62,7 @@ func TestErrorsOmitCredentials(t *testing.T) {
 }
 
 func TestCredentialsAreChosenDeterministically(t *testing.T) {
-	keys, err := keychain(`{"credsStore": "must-not-run", "auths": {
+	keys, err := newKeychain(`{"credsStore": "must-not-run", "auths": {
 		"registry.example": {"username": "host"}, "registry.example/team": {"username": "team"},
 		"https://legacy.example/v2/": {"username": "v2"}, "https://legacy.example/v1/": {"username": "v1"},
 		"https://index.docker.io/v1/": {"auth": "aHViOm1hZGUtdXA="}}}`)
@@ -90,18 +90,18 @@ func TestCredentialsAreChosenDeterministically(t *testing.T) {
 }
 
 func TestConfiguredLimits(t *testing.T) {
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(module) }))
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(emptyModule) }))
 	defer server.Close()
 	for _, c := range []struct {
 		fetcher Fetcher
 		want    any
 	}{
 		{Fetcher{Blocked: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}, new(*forbiddenError)},
-		{Fetcher{MaxBytes: int64(len(module)) - 1}, new(*TooLargeError)},
-		{Fetcher{MaxBytes: int64(len(module)), Blocked: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}, nil},
+		{Fetcher{MaxBytes: int64(len(emptyModule)) - 1}, new(*TooLargeError)},
+		{Fetcher{MaxBytes: int64(len(emptyModule)), Blocked: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}, nil},
 	} {
-		c.fetcher.Pause = time.Millisecond
-		_, err := c.fetcher.Module(t.Context(), Source{URL: server.URL})
+		c.fetcher.RetryDelay = time.Millisecond
+		_, err := c.fetcher.FetchModule(t.Context(), Source{URL: server.URL})
 		if c.want == nil && err != nil || c.want != nil && !errors.As(err, c.want) {
 			t.Errorf("%+v: got error %v, want %T", c.fetcher, err, c.want)
 		}

@@ -19,7 +19,7 @@ func unpack(b []byte, limit int64) ([]byte, error) {
 			if err != nil {
 				return nil, fmt.Errorf("gzip: %w", err)
 			}
-			if b, err = readAll(r, limit); err != nil {
+			if b, err = readLimited(r, limit); err != nil {
 				return nil, fmt.Errorf("gzip: %w", err)
 			}
 		case len(b) > 262 && string(b[257:262]) == "ustar":
@@ -28,7 +28,7 @@ func unpack(b []byte, limit int64) ([]byte, error) {
 				return nil, fmt.Errorf("tar: %w", err)
 			}
 			var err error
-			if b, err = readAll(r, limit); err != nil {
+			if b, err = readLimited(r, limit); err != nil {
 				return nil, fmt.Errorf("tar: %w", err)
 			}
 		default:
@@ -42,7 +42,7 @@ func unpack(b []byte, limit int64) ([]byte, error) {
 const tarOverhead = 1 << 20
 
 // pluginIn returns plugin.wasm out of a layer, which is a tar packed with gzip.
-func pluginIn(layer io.Reader, limit int64) ([]byte, error) {
+func extractFromLayer(layer io.Reader, limit int64) ([]byte, error) {
 	z, err := gzip.NewReader(layer)
 	if err != nil {
 		return nil, err
@@ -61,7 +61,7 @@ func pluginIn(layer io.Reader, limit int64) ([]byte, error) {
 		case path.Base(h.Name) == "plugin.wasm" && h.Size > limit:
 			return nil, &TooLargeError{limit}
 		case path.Base(h.Name) == "plugin.wasm":
-			return readAll(r, limit)
+			return readLimited(r, limit)
 		}
 	}
 }

@@ -17,11 +17,11 @@ import (
 )
 
 // Slices is the name of the global that Meter exports, an i32: how many slices of [Rounds] the module may still run. The host sets it before each call.
-const Slices = "gowaypoint.slices"
+const SlicesGlobal = "gowaypoint.slices"
 
 // Stack is the name of the other global that Meter exports, an i32. It is an
 // estimate of the size of the call stack. The host resets it before each call.
-const Stack = "gowaypoint.stack"
+const StackGlobal = "gowaypoint.stack"
 
 // StartupSlices is the initial value of [Slices], about a minute of CPU time.
 // It leaves room for plugins that compile thousands of rules when they start.
@@ -43,20 +43,20 @@ const (
 )
 
 // Rounds are those of a slice. They take a fraction of a millisecond, which is how long others may wait for the processor.
-const Rounds = 100_000
+const RoundsPerSlice = 100_000
 
 // Sections of a module, in the order in which they stand; custom ones may stand anywhere.
 const (
-	custom    = 0
-	types     = 1
-	imports   = 2
-	functions = 3
-	tables    = 4
-	memories  = 5
-	globals   = 6
-	exports   = 7
-	codes     = 10
-	dataCount = 12 // stands before code
+	sectionCustom    = 0
+	sectionType      = 1
+	sectionImport    = 2
+	sectionFunction  = 3
+	sectionTable     = 4
+	sectionMemory    = 5
+	sectionGlobal    = 6
+	sectionExport    = 7
+	sectionCode      = 10
+	sectionDataCount = 12 // stands before code
 )
 
 // Instructions that are written here.
@@ -80,31 +80,31 @@ const (
 	opLeSigned        = 0x4c
 	opSub             = 0x6b
 	opShiftRight      = 0x76
-	i32               = 0x7f
-	noResult          = 0x40
+	typeI32           = 0x7f
+	blockTypeEmpty    = 0x40
 )
 
 // module is what the rewriting knows of one.
 type module struct {
-	params []uint32 // of each type
-	shape  []uint32 // the type of each function of its own
+	paramCounts []uint32 // of each type
+	funcTypes   []uint32 // the type of each function of its own
 	// Imported functions and globals come first in the numbering.
 	importedFuncs, importedGlobals uint32
 	ownGlobals                     uint32
-	memory                         bool
+	hasMemory                      bool
 	// clamped reports for each table whether Meter has lowered its maximum.
-	clamped []bool
+	tableClamped []bool
 }
 
 // fuel is the index of the counter; the global behind it is Slices.
-func (m *module) fuel() uint32 { return m.importedGlobals + m.ownGlobals }
+func (m *module) fuelGlobal() uint32 { return m.importedGlobals + m.ownGlobals }
 
 // rest is the index of the function that is called when the counter is used up.
-func (m *module) rest() uint32 { return m.importedFuncs + uint32(len(m.shape)) } //nolint:gosec // a module has fewer
+func (m *module) refuelFunc() uint32 { return m.importedFuncs + uint32(len(m.funcTypes)) } //nolint:gosec // a module has fewer
 
 // Meter returns the module with counters. Custom sections, such as the names for debuggers, are left out. It takes time in proportion to the module's length. An
 // error names what is not known: threads, exceptions and tail calls are not.
-func Meter(wasm []byte) ([]byte, error) {
+func Instrument(wasm []byte) ([]byte, error) {
 	if !bytes.HasPrefix(wasm, []byte("\x00asm")) {
 		return nil, errors.New("not a WebAssembly module")
 	}
@@ -119,22 +119,22 @@ func Meter(wasm []byte) ([]byte, error) {
 		out = append(binary.AppendUvarint(append(out, id), uint64(len(body))), body...)
 	}
 	for len(r.b) > 0 {
-		id, body := r.byte(), r.sized()
+		id, body := r.readByte(), r.readSized()
 		if r.err != nil {
 			return nil, r.err
 		}
-		if id == custom {
+		if id == sectionCustom {
 			continue
 		}
-		at := place(id)
+		at := sectionOrder(id)
 		if at <= last {
 			return nil, fmt.Errorf("section %d is out of order", id)
 		}
-		if last < place(globals) && at > place(globals) {
-			emit(globals, m.addGlobals([]byte{0}, &reader{}))
+		if last < sectionOrder(sectionGlobal) && at > sectionOrder(sectionGlobal) {
+			emit(sectionGlobal, m.addGlobals([]byte{0}, &reader{}))
 		}
 		last = at
-		changed, err := m.section(id, body)
+		changed, err := m.rewriteSection(id, body)
 		if err != nil {
 			return nil, fmt.Errorf("section %d: %w", id, err)
 		}
@@ -143,58 +143,58 @@ func Meter(wasm []byte) ([]byte, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
-	if last < place(codes) || !m.memory {
+	if last < sectionOrder(sectionCode) || !m.hasMemory {
 		return nil, errors.New("module has no code section or no memory")
 	}
 	return out, nil
 }
 
 // place is where a section stands.
-func place(id byte) int {
+func sectionOrder(id byte) int {
 	switch {
-	case id == dataCount:
-		return 2*codes - 1
-	case id > dataCount:
+	case id == sectionDataCount:
+		return 2*sectionCode - 1
+	case id > sectionDataCount:
 		return 1000 + int(id) // refused by section
 	}
 	return 2 * int(id)
 }
 
 // section returns a section as it is in the metered module.
-func (m *module) section(id byte, body []byte) ([]byte, error) {
+func (m *module) rewriteSection(id byte, body []byte) ([]byte, error) {
 	r := &reader{b: body}
-	if id > dataCount {
+	if id > sectionDataCount {
 		return nil, errors.New("unknown section")
 	}
 	var out []byte
 	switch id {
-	case types:
+	case sectionType:
 		m.readTypes(r)
-		out = grown(body, []byte{0x60, 0, 0})
-	case imports:
+		out = appendToVector(body, []byte{0x60, 0, 0})
+	case sectionImport:
 		m.readImports(r)
 		out = body
-	case functions:
-		for n := r.u32(); n > 0 && r.err == nil; n-- {
-			m.shape = append(m.shape, r.u32())
+	case sectionFunction:
+		for n := r.readU32(); n > 0 && r.err == nil; n-- {
+			m.funcTypes = append(m.funcTypes, r.readU32())
 		}
-		out = grown(body, binary.AppendUvarint(nil, uint64(len(m.params)-1))) // the type of rest
-	case tables:
+		out = appendToVector(body, binary.AppendUvarint(nil, uint64(len(m.paramCounts)-1))) // the type of rest
+	case sectionTable:
 		out = m.clampTables(r)
-	case memories:
-		m.memory = m.memory || r.u32() > 0
+	case sectionMemory:
+		m.hasMemory = m.hasMemory || r.readU32() > 0
 		return body, r.err
-	case globals:
+	case sectionGlobal:
 		out = m.addGlobals(body, r)
 		return out, r.err
-	case exports:
-		for i, name := range []string{Slices, Stack} {
+	case sectionExport:
+		for i, name := range []string{SlicesGlobal, StackGlobal} {
 			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
-			body = grown(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuel())+1+uint64(i)))
+			body = appendToVector(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuelGlobal())+1+uint64(i)))
 		}
 		return body, nil
-	case codes:
-		return m.rewrite(r)
+	case sectionCode:
+		return m.rewriteCode(r)
 	default:
 		return body, nil
 	}
@@ -205,19 +205,19 @@ func (m *module) section(id byte, body []byte) ([]byte, error) {
 }
 
 // grown is a vector with one more entry.
-func grown(vector, entry []byte) []byte {
+func appendToVector(vector, entry []byte) []byte {
 	r := &reader{b: vector}
-	n := r.u32()
+	n := r.readU32()
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.b, entry)
 }
 
 // addGlobals adds the counter, Slices and Stack. r stands at the beginning of the section.
 func (m *module) addGlobals(body []byte, r *reader) []byte {
 	if len(r.b) > 0 {
-		m.ownGlobals = r.u32()
+		m.ownGlobals = r.readU32()
 	}
-	for _, initial := range []uint32{Rounds, StartupSlices, 0} {
-		body = grown(body, slices.Concat([]byte{i32, 1, opConst}, signed(initial), []byte{opEnd}))
+	for _, initial := range []uint32{RoundsPerSlice, StartupSlices, 0} {
+		body = appendToVector(body, slices.Concat([]byte{typeI32, 1, opConst}, encodeSignedLEB128(initial), []byte{opEnd}))
 	}
 	return body
 }
@@ -225,48 +225,48 @@ func (m *module) addGlobals(body []byte, r *reader) []byte {
 // clampTables gives every table a maximum size, because wazero's memory limit
 // does not cover tables.
 func (m *module) clampTables(r *reader) []byte {
-	n := r.u32()
+	n := r.readU32()
 	out := binary.AppendUvarint(nil, uint64(n))
 	for ; n > 0 && r.err == nil; n-- {
-		kind := r.byte()
-		initial, declared := r.limits()
+		kind := r.readByte()
+		initial, declared := r.readLimits()
 		limit := min(declared, initial+maxTableGrowth)
-		m.clamped = append(m.clamped, limit < declared)
+		m.tableClamped = append(m.tableClamped, limit < declared)
 		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
 	}
 	return out
 }
 
 func (m *module) readTypes(r *reader) {
-	for n := r.u32(); n > 0 && r.err == nil; n-- {
-		if r.byte() != 0x60 {
+	for n := r.readU32(); n > 0 && r.err == nil; n-- {
+		if r.readByte() != 0x60 {
 			r.fail(errors.New("the module's type section has an entry that is not a function type"))
 			return
 		}
-		params := r.u32()
-		r.take(params)
-		r.take(r.u32())
-		m.params = append(m.params, params)
+		params := r.readU32()
+		r.readBytes(params)
+		r.readBytes(r.readU32())
+		m.paramCounts = append(m.paramCounts, params)
 	}
-	m.params = append(m.params, 0) // that of rest
+	m.paramCounts = append(m.paramCounts, 0) // that of rest
 }
 
 func (m *module) readImports(r *reader) {
-	for n := r.u32(); n > 0 && r.err == nil; n-- {
-		r.sized()
-		r.sized()
-		switch kind := r.byte(); kind {
+	for n := r.readU32(); n > 0 && r.err == nil; n-- {
+		r.readSized()
+		r.readSized()
+		switch kind := r.readByte(); kind {
 		case 0:
-			r.u32()
+			r.readU32()
 			m.importedFuncs++
 		case 1:
-			r.byte()
-			r.limits()
+			r.readByte()
+			r.readLimits()
 		case 2:
-			r.limits()
-			m.memory = true
+			r.readLimits()
+			m.hasMemory = true
 		case 3:
-			r.take(2)
+			r.readBytes(2)
 			m.importedGlobals++
 		default:
 			r.fail(fmt.Errorf("unsupported import kind %d", kind))
@@ -275,7 +275,7 @@ func (m *module) readImports(r *reader) {
 }
 
 // signed writes a positive number in signed LEB128.
-func signed(v uint32) (out []byte) {
+func encodeSignedLEB128(v uint32) (out []byte) {
 	for v >= 0x40 {
 		out = append(out, byte(v&0x7f|0x80)) //nolint:gosec // seven bits
 		v >>= 7

@@ -14,20 +14,20 @@ import (
 )
 
 // program is a module with a memory and the function f(i32) i32, which has two locals beside its parameter.
-func program(code ...byte) []byte {
+func buildModule(code ...byte) []byte {
 	section := func(id byte, body ...byte) []byte {
 		return slices.Concat([]byte{id}, binary.AppendUvarint(nil, uint64(len(body))), body)
 	}
-	body := slices.Concat([]byte{1, 2, i32}, code, []byte{opEnd})
+	body := slices.Concat([]byte{1, 2, typeI32}, code, []byte{opEnd})
 	return slices.Concat(
-		[]byte("\x00asm\x01\x00\x00\x00"), section(types, 1, 0x60, 1, i32, 1, i32), section(functions, 1, 0), section(memories, 1, 0, 1),
-		section(exports, 1, 1, 'f', 0, 0), section(codes, slices.Concat([]byte{1}, binary.AppendUvarint(nil, uint64(len(body))), body)...),
-		section(custom, 4, 'n', 'a', 'm', 'e'),
+		[]byte("\x00asm\x01\x00\x00\x00"), section(sectionType, 1, 0x60, 1, typeI32, 1, typeI32), section(sectionFunction, 1, 0), section(sectionMemory, 1, 0, 1),
+		section(sectionExport, 1, 1, 'f', 0, 0), section(sectionCode, slices.Concat([]byte{1}, binary.AppendUvarint(nil, uint64(len(body))), body)...),
+		section(sectionCustom, 4, 'n', 'a', 'm', 'e'),
 	)
 }
 
 // run calls f(x) with so many slices.
-func run(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
+func runModule(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	t.Helper()
 	ctx := context.Background()
 	r := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigCompiler().WithMemoryLimitPages(16))
@@ -36,7 +36,7 @@ func run(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if g, ok := m.ExportedGlobal(Slices).(api.MutableGlobal); ok {
+	if g, ok := m.ExportedGlobal(SlicesGlobal).(api.MutableGlobal); ok {
 		g.Set(slices)
 	}
 	out, err := m.ExportedFunction("f").Call(ctx, x)
@@ -46,9 +46,9 @@ func run(t testing.TB, wasm []byte, x, slices uint64) (uint64, error) {
 	return out[0], nil
 }
 
-func metered(t testing.TB, wasm []byte) []byte {
+func mustInstrument(t testing.TB, wasm []byte) []byte {
 	t.Helper()
-	out, err := Meter(wasm)
+	out, err := Instrument(wasm)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,62 +56,62 @@ func metered(t testing.TB, wasm []byte) []byte {
 }
 
 // A module does what it did, and ends when it has used up its slices: in a loop, in functions that call themselves, and with instructions that fill memory.
-func TestMeter(t *testing.T) {
-	sum := program(opLoop, noResult, // b += a; a -= 1; while a > 0
+func TestInstrumentedCodeStopsAtLimit(t *testing.T) {
+	sum := buildModule(opLoop, blockTypeEmpty, // b += a; a -= 1; while a > 0
 		0x20, 1, 0x20, 0, 0x6a, 0x21, 1, 0x20, 0, 0x41, 1, 0x6b, 0x22, 0, 0x0d, 0, opEnd, 0x20, 1)
 	for _, x := range []uint64{1, 10, 1000} {
-		if got, err := run(t, metered(t, sum), x, 1); err != nil || got != x*(x+1)/2 {
+		if got, err := runModule(t, mustInstrument(t, sum), x, 1); err != nil || got != x*(x+1)/2 {
 			t.Errorf("%d: %d, %v", x, got, err)
 		}
 	}
-	if _, err := run(t, metered(t, sum), 3*Rounds, 3); err == nil || !strings.Contains(err.Error(), "unreachable") {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*RoundsPerSlice, 3); err == nil || !strings.Contains(err.Error(), "unreachable") {
 		t.Errorf("too long: %v", err)
 	}
-	if _, err := run(t, metered(t, sum), 3*Rounds, 5); err != nil {
+	if _, err := runModule(t, mustInstrument(t, sum), 3*RoundsPerSlice, 5); err != nil {
 		t.Errorf("long enough: %v", err)
 	}
-	for what, code := range map[string][]byte{
-		"an endless loop":         {opLoop, noResult, 0x0c, 0, opEnd, opUnreachable},
+	for name, code := range map[string][]byte{
+		"an endless loop":         {opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable},
 		"a function calls itself": {0x20, 0, 0x10, 0, opDrop, 0x20, 0, 0x10, 0}, // twice, so the stack is not what ends it
 		// memory.fill of 64 KiB in an endless loop: that costs as much as a thousand rounds
-		"memory is filled": {opLoop, noResult, 0x41, 0, 0x41, 0, 0x41, 0x80, 0x80, 0x04, 0xfc, 11, 0, 0x0c, 0, opEnd, opUnreachable},
+		"memory is filled": {opLoop, blockTypeEmpty, 0x41, 0, 0x41, 0, 0x41, 0x80, 0x80, 0x04, 0xfc, 11, 0, 0x0c, 0, opEnd, opUnreachable},
 	} {
-		if what == "a function calls itself" { // only 20 deep
-			code = slices.Concat([]byte{0x20, 0, opIf, noResult, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, opEnd, 0x20, 0})
+		if name == "a function calls itself" { // only 20 deep
+			code = slices.Concat([]byte{0x20, 0, opIf, blockTypeEmpty, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, 0x20, 0, 0x41, 1, 0x6b, 0x10, 0, opDrop, opEnd, 0x20, 0})
 		}
 		began := time.Now()
-		if _, err := run(t, metered(t, program(code...)), 30, 10); err == nil || !strings.Contains(err.Error(), "unreachable") {
-			t.Errorf("%s: %v", what, err)
+		if _, err := runModule(t, mustInstrument(t, buildModule(code...)), 30, 10); err == nil || !strings.Contains(err.Error(), "unreachable") {
+			t.Errorf("%s: %v", name, err)
 		}
 		if took := time.Since(began); took > 30*time.Second {
-			t.Errorf("%s took %v", what, took)
+			t.Errorf("%s took %v", name, took)
 		}
 	}
 }
 
 // What is no module, or has what the counting does not know, is refused with the reason.
-func TestRefuses(t *testing.T) {
+func TestUnsupportedModulesAreRejected(t *testing.T) {
 	for want, wasm := range map[string][]byte{
 		"not a WebAssembly":            []byte("<html>not found"),
 		"a component":                  []byte("\x00asm\x0d\x00\x01\x00"),
 		"no code":                      []byte("\x00asm\x01\x00\x00\x00"),
-		"unexpected end of module":     program(0x20, 0)[:40],
-		"instruction 0xfe":             program(0xfe, 0, 0, 0, 0x20, 0),
-		"unsupported instruction 0x12": program(0x12, 0, 0x20, 0),
+		"unexpected end of module":     buildModule(0x20, 0)[:40],
+		"instruction 0xfe":             buildModule(0xfe, 0, 0, 0, 0x20, 0),
+		"unsupported instruction 0x12": buildModule(0x12, 0, 0x20, 0),
 	} {
-		if _, err := Meter(wasm); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := Instrument(wasm); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", want, err)
 		}
 	}
 }
 
 // scribe writes code that any module may have: each piece leaves one number on the stack.
-type scribe struct {
+type codeGenerator struct {
 	*rand.Rand
 	depth int
 }
 
-func (s *scribe) number() []byte {
+func (s *codeGenerator) randomExpr() []byte {
 	if s.depth++; s.depth > 200 {
 		return []byte{0x41, byte(s.IntN(64))}
 	}
@@ -121,35 +121,35 @@ func (s *scribe) number() []byte {
 	case 1:
 		return []byte{0x20, byte(s.IntN(2))}
 	case 2:
-		return slices.Concat(s.number(), s.number(), []byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[s.IntN(6)]})
+		return slices.Concat(s.randomExpr(), s.randomExpr(), []byte{[]byte{0x6a, 0x6b, 0x6c, 0x71, 0x72, 0x73}[s.IntN(6)]})
 	case 3:
-		return slices.Concat(s.number(), []byte{opIf, i32}, s.number(), []byte{0x05}, s.number(), []byte{opEnd})
+		return slices.Concat(s.randomExpr(), []byte{opIf, typeI32}, s.randomExpr(), []byte{0x05}, s.randomExpr(), []byte{opEnd})
 	case 4: // a byte of memory
-		return slices.Concat(s.number(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
+		return slices.Concat(s.randomExpr(), []byte{0x41, 63, 0x71, 0x2d, 0, 0})
 	case 5: // fills memory
-		return slices.Concat([]byte{0x41, 0}, s.number(), s.number(), []byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.number())
+		return slices.Concat([]byte{0x41, 0}, s.randomExpr(), s.randomExpr(), []byte{0x41, 63, 0x71, 0xfc, 11, 0}, s.randomExpr())
 	case 6: // a loop of a few rounds, whose counter nobody else changes
-		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, noResult}, s.plain(), []byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.number())
+		return slices.Concat([]byte{0x41, byte(s.IntN(5) + 1), 0x21, 2, opLoop, blockTypeEmpty}, s.loopFreeExpr(), []byte{0x21, 1, 0x20, 2, 0x41, 1, 0x6b, 0x22, 2, 0x0d, 0, opEnd}, s.randomExpr())
 	case 7:
-		return slices.Concat([]byte{0x02, i32}, s.number(), []byte{0x0c, 0, opEnd})
+		return slices.Concat([]byte{0x02, typeI32}, s.randomExpr(), []byte{0x0c, 0, opEnd})
 	default:
-		return slices.Concat(s.number(), []byte{0x22, 1})
+		return slices.Concat(s.randomExpr(), []byte{0x22, 1})
 	}
 }
 
 // plain is a number without loops.
-func (s *scribe) plain() []byte {
+func (s *codeGenerator) loopFreeExpr() []byte {
 	return []byte{0x20, 0, 0x20, 1, 0x6a, 0x41, byte(s.IntN(64)), 0x73}
 }
 
 // Whatever a module computes, it computes the same with the counters.
-func TestSameResults(t *testing.T) {
+func TestInstrumentationPreservesResults(t *testing.T) {
 	for seed := range uint64(150) {
-		s := &scribe{Rand: rand.New(rand.NewPCG(seed, 1))}
-		wasm := program(s.number()...)
+		s := &codeGenerator{Rand: rand.New(rand.NewPCG(seed, 1))}
+		wasm := buildModule(s.randomExpr()...)
 		for _, x := range []uint64{0, 7} {
-			want, err := run(t, wasm, x, 0)
-			got, metered := run(t, metered(t, wasm), x, 100)
+			want, err := runModule(t, wasm, x, 0)
+			got, metered := runModule(t, mustInstrument(t, wasm), x, 100)
 			if got != want || (err == nil) != (metered == nil) {
 				t.Fatalf("seed %d, f(%d): %d, %v and with counters %d, %v", seed, x, want, err, got, metered)
 			}
@@ -159,10 +159,10 @@ func TestSameResults(t *testing.T) {
 
 // Any bytes are refused, or come out as a module that can be compiled if they could be before.
 func FuzzMeter(f *testing.F) {
-	f.Add(program(0x20, 0))
-	f.Add(program(opLoop, noResult, 0x0c, 0, opEnd, opUnreachable))
+	f.Add(buildModule(0x20, 0))
+	f.Add(buildModule(opLoop, blockTypeEmpty, 0x0c, 0, opEnd, opUnreachable))
 	f.Fuzz(func(t *testing.T, wasm []byte) {
-		out, err := Meter(wasm)
+		out, err := Instrument(wasm)
 		if err != nil {
 			return
 		}

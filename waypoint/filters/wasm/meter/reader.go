@@ -8,7 +8,7 @@ type reader struct {
 	err error
 }
 
-var errCut = errors.New("unexpected end of module")
+var errTruncated = errors.New("unexpected end of module")
 
 func (r *reader) fail(err error) {
 	if r.err == nil {
@@ -17,9 +17,9 @@ func (r *reader) fail(err error) {
 	r.b = nil
 }
 
-func (r *reader) byte() byte {
+func (r *reader) readByte() byte {
 	if len(r.b) == 0 {
-		r.fail(errCut)
+		r.fail(errTruncated)
 		return 0
 	}
 	c := r.b[0]
@@ -28,10 +28,10 @@ func (r *reader) byte() byte {
 }
 
 // u32 reads a number in LEB128, of 32 bits at most.
-func (r *reader) u32() uint32 {
+func (r *reader) readU32() uint32 {
 	var v uint64
 	for shift := 0; shift < 35; shift += 7 {
-		c := r.byte()
+		c := r.readByte()
 		v |= uint64(c&0x7f) << shift
 		if c < 0x80 {
 			if v > 1<<32-1 {
@@ -45,18 +45,18 @@ func (r *reader) u32() uint32 {
 }
 
 // skip passes a number in LEB128 of so many bytes at most, signed or not.
-func (r *reader) skip(most int) {
-	for range most {
-		if r.byte() < 0x80 {
+func (r *reader) skipLEB128(maxBytes int) {
+	for range maxBytes {
+		if r.readByte() < 0x80 {
 			return
 		}
 	}
 	r.fail(errors.New("integer encoding is too long"))
 }
 
-func (r *reader) take(n uint32) []byte {
+func (r *reader) readBytes(n uint32) []byte {
 	if uint64(n) > uint64(len(r.b)) {
-		r.fail(errCut)
+		r.fail(errTruncated)
 		return nil
 	}
 	out := r.b[:n]
@@ -65,14 +65,14 @@ func (r *reader) take(n uint32) []byte {
 }
 
 // sized reads bytes that their length stands before.
-func (r *reader) sized() []byte { return r.take(r.u32()) }
+func (r *reader) readSized() []byte { return r.readBytes(r.readU32()) }
 
 // limits reads the initial and the maximum size of a memory or a table.
-func (r *reader) limits() (initial, limit uint64) {
-	flags := r.byte()
-	initial, limit = uint64(r.u32()), 1<<32-1
+func (r *reader) readLimits() (initial, limit uint64) {
+	flags := r.readByte()
+	initial, limit = uint64(r.readU32()), 1<<32-1
 	if flags&1 != 0 {
-		limit = uint64(r.u32())
+		limit = uint64(r.readU32())
 	}
 	return initial, limit
 }

@@ -21,18 +21,18 @@ func Measure(wasm []byte) (Size, error) {
 	}
 	var size Size
 	for r := (&reader{b: wasm[header:]}); len(r.b) > 0; { // Meter reports malformed sections.
-		id, section := r.byte(), &reader{b: r.sized()}
+		id, section := r.readByte(), &reader{b: r.readSized()}
 		switch id {
-		case codes:
+		case sectionCode:
 			size.Code += int64(len(section.b))
-		case memories:
-			section.u32()
-			initial, _ := section.limits()
+		case sectionMemory:
+			section.readU32()
+			initial, _ := section.readLimits()
 			size.Memory = int64(initial) * pageSize //nolint:gosec // It has 32 bits.
-		case tables:
-			for n := section.u32(); n > 0 && section.err == nil; n-- {
-				section.byte()
-				initial, limit := section.limits()
+		case sectionTable:
+			for n := section.readU32(); n > 0 && section.err == nil; n-- {
+				section.readByte()
+				initial, limit := section.readLimits()
 				size.Tables += int64(min(limit, initial+maxTableGrowth)) * elementSize //nolint:gosec // It has 32 bits.
 			}
 		}

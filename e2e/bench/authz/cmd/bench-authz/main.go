@@ -25,35 +25,35 @@ import (
 
 // options are the flags.
 type options struct {
-	check     bool
-	out       string
-	count     int
-	benchtime time.Duration
-	rounds    int
-	window    time.Duration
-	folders   int
-	timeout   time.Duration
+	check            bool
+	outFile          string
+	count            int
+	benchtime        time.Duration
+	rounds           int
+	window           time.Duration
+	subcommandRounds int
+	timeout          time.Duration
 }
 
 func main() {
 	var o options
 	flag.BoolVar(&o.check, "check", false, "exit with 1 if a target is missed")
-	flag.StringVar(&o.out, "out", "", "the file to write; \"\": BENCHMARKS-authz.md beside the library's go.mod")
+	flag.StringVar(&o.outFile, "out", "", "the file to write; \"\": BENCHMARKS-authz.md beside the library's go.mod")
 	flag.IntVar(&o.count, "count", 6, "how often each benchmark runs; benchstat wants 6 at least")
 	flag.DurationVar(&o.benchtime, "benchtime", 100*time.Millisecond, "how long one run of a benchmark takes")
 	flag.IntVar(&o.rounds, "rounds", 3, "how often each listener of Envoy is measured")
 	flag.DurationVar(&o.window, "window", 2*time.Second, "how long one round takes")
-	flag.IntVar(&o.folders, "folders", 1, "how often waypoint authz runs with each folder")
+	flag.IntVar(&o.subcommandRounds, "folders", 1, "how often waypoint authz runs with each folder")
 	flag.DurationVar(&o.timeout, "timeout", 8*time.Minute, "how long the whole may take; on two idle processors it is three minutes")
 	flag.Parse()
-	if err := bounded(&o); err != nil {
+	if err := runWithTimeout(&o); err != nil {
 		fmt.Fprintln(os.Stderr, "bench-authz:", err)
 		os.Exit(1)
 	}
 }
 
 // bounded runs until the time is up, or somebody interrupts it.
-func bounded(o *options) error {
+func runWithTimeout(o *options) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	ctx, cancel := context.WithTimeoutCause(ctx, o.timeout, fmt.Errorf("it took longer than %v; see -timeout", o.timeout))
@@ -66,8 +66,8 @@ func bounded(o *options) error {
 const libraryBenchmarks = "^(BenchmarkDecide|BenchmarkPrincipalRegex|BenchmarkCompile)$/^([^n].*)$"
 
 func run(ctx context.Context, o *options) error {
-	r := &authzbench.Report{Machine: bench.ThisMachine(), Command: "make bench-authz", Envoy: map[int][]authzbench.Cost{}}
-	r.Machine.Envoy = envoy.Version
+	r := &authzbench.Report{Machine: bench.ThisMachine(), Command: "make bench-authz", EnvoyCosts: map[int][]authzbench.Cost{}}
+	r.Machine.EnvoyVersion = envoy.Version
 	own, err := moduleDir(ctx, "github.com/gowaypoint/gowaypoint/e2e/bench/authz")
 	if err != nil {
 		return err
@@ -76,32 +76,32 @@ func run(ctx context.Context, o *options) error {
 	if err != nil {
 		return err
 	}
-	if err := measureFolders(ctx, o, r, library); err != nil {
+	if err := measureSubcommands(ctx, o, r, library); err != nil {
 		return err
 	}
 	if err := measureEnvoy(ctx, o, r); err != nil {
 		return err
 	}
 	args := []string{"test", "-run", "^$", "-count", strconv.Itoa(o.count), "-benchtime", o.benchtime.String()}
-	if r.Own, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
+	if r.EngineOutput, err = goCommand(ctx, own, append(args, "-bench", ".", ".")...); err != nil {
 		return err
 	}
-	if r.Library, err = goCommand(ctx, library, append(args, "-bench", libraryBenchmarks, "./authz", "./authz/rbac")...); err != nil {
+	if r.LibraryOutput, err = goCommand(ctx, library, append(args, "-bench", libraryBenchmarks, "./authz", "./authz/rbac")...); err != nil {
 		return err
 	}
-	if r.OwnStat, err = benchstat(ctx, own, r.Own); err != nil {
+	if r.EngineBenchstat, err = benchstat(ctx, own, r.EngineOutput); err != nil {
 		return err
 	}
-	if r.LibraryStat, err = benchstat(ctx, own, r.Library); err != nil {
+	if r.LibraryBenchstat, err = benchstat(ctx, own, r.LibraryOutput); err != nil {
 		return err
 	}
-	if o.out == "" {
-		o.out = filepath.Join(library, "BENCHMARKS-authz.md")
+	if o.outFile == "" {
+		o.outFile = filepath.Join(library, "BENCHMARKS-authz.md")
 	}
-	return report(o, r)
+	return writeReport(o, r)
 }
 
-func report(o *options, r *authzbench.Report) error {
+func writeReport(o *options, r *authzbench.Report) error {
 	var text bytes.Buffer
 	if err := r.Write(&text); err != nil {
 		return err
@@ -109,7 +109,7 @@ func report(o *options, r *authzbench.Report) error {
 	if _, err := os.Stdout.Write(text.Bytes()); err != nil {
 		return err
 	}
-	if err := os.WriteFile(o.out, text.Bytes(), 0o644); err != nil { //nolint:gosec // a report that everybody may read
+	if err := os.WriteFile(o.outFile, text.Bytes(), 0o644); err != nil { //nolint:gosec // a report that everybody may read
 		return err
 	}
 	results, err := r.Check()
@@ -119,14 +119,14 @@ func report(o *options, r *authzbench.Report) error {
 	var missed []error
 	for _, x := range results {
 		if !x.Met {
-			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit, strconv.FormatFloat(x.Got, 'g', 3, 64), x.Shown))
+			missed = append(missed, fmt.Errorf("missed: %s, %s: %s, want %s", x.Benchmark, x.Unit, strconv.FormatFloat(x.Measured, 'g', 3, 64), x.LimitLabel))
 		}
 	}
 	return errors.Join(missed...)
 }
 
 // measureFolders builds the command and runs it with big folders.
-func measureFolders(ctx context.Context, o *options, r *authzbench.Report, library string) error {
+func measureSubcommands(ctx context.Context, o *options, r *authzbench.Report, library string) error {
 	dir, err := os.MkdirTemp("", "bench-authz-")
 	if err != nil {
 		return err
@@ -136,9 +136,9 @@ func measureFolders(ctx context.Context, o *options, r *authzbench.Report, libra
 	if _, err := goCommand(ctx, library, "build", "-o", waypoint, "./cmd/waypoint"); err != nil {
 		return err
 	}
-	r.Folders = map[int]map[string][]authzbench.Run{}
-	for _, n := range authzbench.Folders {
-		if r.Folders[n], err = authzbench.MeasureFolder(ctx, waypoint, n, o.folders); err != nil {
+	r.SubcommandRuns = map[int]map[string][]authzbench.CommandUsage{}
+	for _, n := range authzbench.DirSizes {
+		if r.SubcommandRuns[n], err = authzbench.MeasureSubcommands(ctx, waypoint, n, o.subcommandRounds); err != nil {
 			return err
 		}
 	}
@@ -147,25 +147,25 @@ func measureFolders(ctx context.Context, o *options, r *authzbench.Report, libra
 
 // measureEnvoy runs the rounds, one listener after the other in each, so that a disturbance falls on all of them.
 func measureEnvoy(ctx context.Context, o *options, r *authzbench.Report) error {
-	e, err := authzbench.StartEnvoy(ctx, authzbench.Sizes)
+	e, err := authzbench.StartEnvoy(ctx, authzbench.PolicyCounts)
 	if err != nil {
 		return err
 	}
-	for _, n := range authzbench.Sizes {
-		for request, want := range authzbench.Sample(n) {
+	for _, n := range authzbench.PolicyCounts {
+		for request, want := range authzbench.ExpectedDecisions(n) {
 			if got, err := e.Decide(n, request); err != nil || got != want {
 				return errors.Join(fmt.Errorf("envoy with %d policies, %+v: allowed %v, %w; want %v", n, request, got, err, want), e.Stop())
 			}
 		}
 	}
 	for i := range o.rounds {
-		for _, n := range append([]int{authzbench.NoRBAC}, authzbench.Sizes...) {
+		for _, n := range append([]int{authzbench.NoRBAC}, authzbench.PolicyCounts...) {
 			cost, err := e.Measure(ctx, n, o.window)
 			if err != nil {
 				return errors.Join(err, e.Stop())
 			}
 			fmt.Fprintf(os.Stderr, "round %d: Envoy with %d policies: %v per request\n", i+1, n, cost.PerRequest())
-			r.Envoy[n] = append(r.Envoy[n], cost)
+			r.EnvoyCosts[n] = append(r.EnvoyCosts[n], cost)
 		}
 	}
 	return e.Stop()

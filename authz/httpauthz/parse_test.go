@@ -1,0 +1,162 @@
+package httpauthz_test
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"net/url"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
+)
+
+// What policies see of a request's target, by what the client sent; an error where that has no certain meaning.
+func TestRequestTargetParsing(t *testing.T) {
+	for _, c := range []struct {
+		method, target string // as net/http has parsed it
+		url            *url.URL
+		path, err      string
+	}{
+		{target: "/a?b=c", path: "/a?b=c"},
+		{target: "/a?", path: "/a?"},
+		{target: "http://shop.example", path: "/"},
+		{target: "http://shop.example/a/../b", path: "/b"},
+		{method: "OPTIONS", target: "*", path: "*"},
+		{method: "CONNECT", url: &url.URL{Host: "shop.example:443"}, path: ""},
+		{method: "CONNECT", url: &url.URL{Path: "/_goRPC_"}, path: "/_goRPC_"},
+		{method: "GET", url: &url.URL{Path: "*"}, err: "does not start with a slash"},
+		{method: "GET", url: &url.URL{Path: "a"}, err: "does not start with a slash"},
+		{method: "OPTIONS", url: &url.URL{Path: "a"}, err: "does not start with a slash"},
+		{url: &url.URL{Opaque: "a"}, err: "is not a path"},
+		{url: &url.URL{Path: "/", User: url.User("a")}, err: "is not a path"},
+		{url: &url.URL{Path: "/a", Fragment: "b"}, err: "contains a fragment"},
+		{url: &url.URL{Path: "/a", RawQuery: "b#c"}, err: "contains a fragment"},
+		{url: &url.URL{Path: "/a\x00"}, err: `the path "/a%00" contains a NUL byte`},
+		{url: &url.URL{Path: "/" + strings.Repeat("ä", 5000)}, err: "longer than"},
+		{url: &url.URL{Path: "/a/../b", RawQuery: "\n"}, err: `cannot parse the path "/b"`},
+	} {
+		r := httptest.NewRequest("GET", "/", nil)
+		if c.method != "" {
+			r.Method = c.method
+		}
+		if r.URL = c.url; r.URL == nil {
+			var err error
+			if r.URL, err = url.ParseRequestURI(c.target); err != nil {
+				t.Fatal(err)
+			}
+		}
+		got, err := httpauthz.Options{}.Request(r)
+		if c.err != "" {
+			if err == nil || !strings.Contains(err.Error(), c.err) {
+				t.Errorf("%s %s%v: %v, want %s", r.Method, c.target, c.url, err, c.err)
+			}
+			continue
+		}
+		if err != nil || got.Path != c.path || !got.PathNormalized {
+			t.Errorf("%s %s%v: %+v, %v", r.Method, c.target, c.url, got, err)
+		}
+	}
+}
+
+// A request names one host.
+func TestHostValidation(t *testing.T) {
+	for _, c := range []struct {
+		host   string
+		header []string
+		good   bool
+	}{
+		{"shop.example", nil, true}, {"shop.example:80", []string{"shop.example:80"}, true}, {"[::1]:80", nil, true},
+		{"", nil, false}, {"shop.example", []string{"shop.example", "other.example"}, false},
+		{"a/b", nil, false}, {`a\b`, nil, false}, {"a@b", nil, false}, {"a?b", nil, false}, {"a#b", nil, false}, {"a,b", nil, false}, {"a b", nil, false}, {"a\tb", nil, false},
+	} {
+		r := httptest.NewRequest("GET", "/", nil)
+		r.Host, r.Header["Host"] = c.host, c.header
+		if got, err := (httpauthz.Options{}).Request(r); (err == nil) != c.good || err == nil && got.Authority != c.host {
+			t.Errorf("%q %q: %v", c.host, c.header, err)
+		}
+	}
+}
+
+// Scheme and server name are those of the connection.
+func TestSchemeAndServerName(t *testing.T) {
+	for _, c := range []struct {
+		state        *tls.ConnectionState
+		scheme, name string
+	}{{nil, "http", ""}, {&tls.ConnectionState{ServerName: "Shop.Example"}, "https", "shop.example"}} {
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.TLS = c.state
+		if got, err := (httpauthz.Options{}).Request(r); err != nil || got.Scheme != c.scheme || got.ServerName != c.name {
+			t.Errorf("%s: %+v, %v", c.scheme, got, err)
+		}
+	}
+}
+
+// Who has connected, for whom, and to what. What is not known stays empty, so that policy about it fails closed.
+func TestClientAndDestinationAddresses(t *testing.T) {
+	for _, c := range []struct {
+		desc                            string
+		remote, forwarded               string
+		local                           net.Addr
+		port                            uint16
+		direct, client, also, connected string
+	}{
+		{desc: "a client", remote: "192.0.2.1:4000", local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080}, direct: "192.0.2.1", client: "192.0.2.1", connected: "10.0.0.2:8080"},
+		{desc: "another port outside", remote: "[::ffff:192.0.2.1]:4000", local: &net.TCPAddr{IP: net.ParseIP("10.0.0.2"), Port: 8080}, port: 80, direct: "192.0.2.1", client: "192.0.2.1", connected: "10.0.0.2:80"},
+		{desc: "a stranger's header", remote: "192.0.2.1:4000", forwarded: "198.51.100.1", direct: "192.0.2.1", client: "192.0.2.1"},
+		{desc: "a proxy's header", remote: "10.0.0.1:4000", forwarded: "198.51.100.1, 10.0.0.9", direct: "10.0.0.1", client: "198.51.100.1", also: "10.0.0.1"},
+		{desc: "a proxy's header that says nothing", remote: "10.0.0.1:4000", forwarded: "unknown", direct: "10.0.0.1", client: ""},
+		{desc: "a Unix socket", remote: "@", local: &net.UnixAddr{Name: "/s", Net: "unix"}, port: 80},
+	} {
+		r := httptest.NewRequest("GET", "/", nil)
+		r.RemoteAddr = c.remote
+		if c.local != nil {
+			r = r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, c.local))
+		}
+		if c.forwarded != "" {
+			r.Header.Set("X-Forwarded-For", c.forwarded)
+		}
+		got, err := httpauthz.Options{Port: c.port, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}.Request(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.connected == "" && got.Destination.Port() != 0 {
+			t.Errorf("%s: port %d of an address that is not known", c.desc, got.Destination.Port())
+		}
+		text := func(valid bool, s string) string {
+			if !valid {
+				return ""
+			}
+			return s
+		}
+		for name, is := range map[string][2]string{
+			"SourceIP":     {text(got.SourceIP.IsValid(), got.SourceIP.String()), c.direct},
+			"RemoteIP":     {text(got.RemoteIP.IsValid(), got.RemoteIP.String()), c.client},
+			"AlsoRemoteIP": {text(got.AlsoRemoteIP.IsValid(), got.AlsoRemoteIP.String()), c.also},
+			"Destination":  {text(got.Destination.IsValid(), got.Destination.String()), c.connected},
+		} {
+			if is[0] != is[1] {
+				t.Errorf("%s: %s is %q, want %q", c.desc, name, is[0], is[1])
+			}
+		}
+	}
+}
+
+// A program that fails to say who asks gets no answer from the policies.
+func TestIdentityAndClaimsErrors(t *testing.T) {
+	failed := errors.New("the directory is down")
+	for desc, o := range map[string]httpauthz.Options{
+		failed.Error():          {Identity: func(*http.Request) (string, error) { return "spiffe://a/b", failed }},
+		"not a valid SPIFFE ID": {Identity: func(*http.Request) (string, error) { return "front", nil }},
+		"is down":               {Claims: func(*http.Request) (map[string]any, error) { return nil, failed }},
+		"invalid token claims":  {Claims: func(*http.Request) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }},
+	} {
+		if got, err := o.Request(httptest.NewRequest("GET", "/", nil)); err == nil || got != nil || !strings.Contains(err.Error(), desc) {
+			t.Errorf("%s: %v", desc, err)
+		}
+	}
+}

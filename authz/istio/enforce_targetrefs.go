@@ -1,0 +1,241 @@
+package istio
+
+import (
+	"fmt"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+)
+
+// attached answers for a policy with targetRefs: waypoints and other gateways look at these, ztunnels and sidecars do not.
+func (e *enforcementQuery) checkTargetRefs() {
+	if e.policy.Spec.GetSelector() != nil {
+		e.addTrap(trapSelectorAndTargetRefs, "selector")
+	}
+	for i, ref := range targetRefs(e.policy.Spec) {
+		path := fmt.Sprintf("targetRefs[%d]", i)
+		switch {
+		case !isSupportedTarget(ref):
+			e.addTrap(trapTargetKind, path+".kind", ref.GetKind(), ref.GetGroup())
+		case ref.GetNamespace() != "" && ref.GetNamespace() != e.policy.Namespace:
+			e.addTrap(trapTargetNamespace, path+".namespace", ref.GetNamespace(), e.policy.Namespace)
+		case ref.GetKind() == "GatewayClass":
+			e.checkGatewayClassRef(ref, path)
+		case ref.GetKind() == "Gateway":
+			e.checkGatewayRef(ref, path)
+		default:
+			e.checkServiceRef(ref, path)
+		}
+	}
+	if e.action() == customAction && e.isDryRun() && e.version.groupsByProvider() && len(e.result.By) > 0 {
+		e.addTrap(trapDryRunCustom, "")
+	}
+}
+
+// class answers for a policy of the root namespace that holds for all waypoints.
+func (e *enforcementQuery) checkGatewayClassRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	switch {
+	case !e.version.scopesGatewayRefs():
+		e.addTrap(trapClassVersion, path+".kind", e.version)
+		return
+	case ref.GetName() != WaypointClass:
+		e.addTrap(trapClassName, path+".name", ref.GetName())
+		return
+	case e.policy.Namespace != e.rootNamespace:
+		e.addTrap(trapClassOutsideRoot, path, e.policy.Namespace, e.rootNamespace)
+		return
+	}
+	found := false
+	for i := range e.mesh.Gateways {
+		if g := &e.mesh.Gateways[i]; g.IsWaypoint() {
+			e.checkWaypoint(g)
+			found = true
+		}
+	}
+	if !found && e.mesh.Partial {
+		e.addUnknown(Object{Group: gatewayGroup, Kind: "GatewayClass", Name: WaypointClass})
+	}
+}
+
+func (e *enforcementQuery) checkGatewayRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	want := Object{Group: gatewayGroup, Kind: "Gateway", Namespace: e.policy.Namespace, Name: ref.GetName()}
+	g := e.mesh.gateway(want.Namespace, want.Name)
+	if g == nil {
+		if other := e.mesh.gatewaysByName[want.Name]; other != nil {
+			e.addTrap(trapGatewayInOtherNamespace, path+".name", want, other.object(), other.Namespace)
+			return
+		}
+		e.reportMissingTarget(want, path, trapGatewayMissing)
+		return
+	}
+	if !g.IsWaypoint() {
+		e.addEnforcer(ByGateway, g.object(), g.object(), true)
+		return
+	}
+	e.checkWaypoint(g)
+}
+
+// missing says that an object is not there, as far as that is known.
+func (e *enforcementQuery) reportMissingTarget(o Object, path string, kind trapKind) {
+	if e.mesh.Partial {
+		e.addUnknown(o)
+		return
+	}
+	e.addTrap(kind, path+".name", o)
+}
+
+// waypoint answers for a policy that holds for all that is led through a waypoint.
+func (e *enforcementQuery) checkWaypoint(g *Gateway) {
+	if g.For == "none" {
+		e.addTrap(trapWaypointForNone, "", g.object())
+		return
+	}
+	e.addEnforcer(ByWaypoint, g.object(), g.object(), true)
+	// Of thousands of services behind a waypoint a few show what there is to know.
+	if slices.ContainsFunc(e.policy.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return len(httpFields(r)) > 0 }) {
+		for i, s := range e.mesh.tcpServices[g] {
+			if i == maxListedNames {
+				break
+			}
+			e.checkTCPPorts(s)
+		}
+	}
+	for _, s := range e.bypassableServices(g) {
+		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
+	}
+	used := len(e.mesh.servicesByWaypoint[g]) > 0 || e.mesh.workloadWaypoints[g.Namespace+"/"+g.Name] && g.Takes("workload")
+	if !used && !e.mesh.Partial {
+		e.addTrap(trapWaypointUnused, "", g.object(), g.Name)
+	}
+}
+
+func (e *enforcementQuery) checkServiceRef(ref *typev1beta1.PolicyTargetReference, path string) {
+	want := Object{Group: targetGroupByKind[ref.GetKind()], Kind: ref.GetKind(), Namespace: e.policy.Namespace, Name: ref.GetName()}
+	for _, s := range e.mesh.servicesByNamespace[want.Namespace] {
+		if s.Kind == want.Kind && s.Name == want.Name {
+			e.checkServiceWaypoint(s, path)
+			return
+		}
+	}
+	if elsewhere := e.mesh.servicesByName[want.Kind+"/"+want.Name]; elsewhere != nil {
+		e.addTrap(trapServiceInOtherNamespace, path+".name", want, elsewhere.Object, elsewhere.Namespace)
+		return
+	}
+	e.reportMissingTarget(want, path, trapServiceMissing)
+}
+
+// behind answers for one service that the policy names.
+func (e *enforcementQuery) checkServiceWaypoint(s *Service, path string) {
+	if s.WaypointUnknown {
+		e.addUnknown(namespaceObject(s.Namespace))
+		return
+	}
+	if s.Waypoint == nil {
+		if slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool { return w.Mode == HasSidecar }) {
+			e.addTrap(trapNoWaypointSidecars, path, s.Object)
+		} else {
+			e.addTrap(trapNoWaypoint, path, s.Object)
+		}
+		return
+	}
+	g := e.mesh.gateway(s.Waypoint.Namespace, s.Waypoint.Name)
+	switch {
+	case g == nil && e.mesh.Partial:
+		e.addUnknown(Object{Group: gatewayGroup, Kind: "Gateway", Namespace: s.Waypoint.Namespace, Name: s.Waypoint.Name})
+		return
+	case g == nil:
+		e.addTrap(trapWaypointMissing, path, s.Object, s.Waypoint.Namespace+"/"+s.Waypoint.Name)
+		return
+	case !g.IsWaypoint():
+		e.addTrap(trapNotAWaypoint, path, s.Object, g.object(), g.Class)
+		return
+	case !g.Takes("service"):
+		e.addTrap(trapWaypointNotForServices, path, s.Object, g.object(), g.For)
+		return
+	}
+	http, _ := s.portsByProtocol()
+	e.addEnforcer(ByWaypoint, g.object(), s.Object, len(http) > 0)
+	e.checkTCPPorts(s)
+	if s.Headless {
+		e.addTrap(trapHeadless, path, s.Object)
+	}
+	e.checkWaypointBypass(s, g)
+}
+
+// portsOf warns of HTTP attributes on ports where a waypoint sees none.
+func (e *enforcementQuery) checkTCPPorts(s *Service) {
+	_, tcp := s.portsByProtocol()
+	if len(tcp) == 0 {
+		return
+	}
+	for i, r := range e.policy.Spec.GetRules() {
+		fields := httpFields(r)
+		if len(fields) == 0 || !mayMatchPorts(r, tcp) {
+			continue
+		}
+		id := trapTCPPortDeny
+		if e.isAllow() {
+			id = trapTCPPortAllow
+		}
+		e.addTrap(id, fmt.Sprintf("rules[%d].%s", i, fields[0]), joinNames(fields), s.Object, joinPorts(tcp))
+	}
+}
+
+// aroundWaypoint warns where nothing keeps clients from the workloads behind a waypoint.
+func (e *enforcementQuery) checkWaypointBypass(s *Service, g *Gateway) {
+	if e.allowsBypass(s) {
+		e.addTrap(trapWaypointBypass, "", s.Object, g.principal())
+	}
+}
+
+// isOpen tells whether a service has workloads that anybody may dial.
+func (e *enforcementQuery) allowsBypass(s *Service) bool {
+	return e.mesh.Policies != nil && slices.ContainsFunc(e.mesh.workloadsOf(s), func(w *Workload) bool {
+		return (w.Mode == Ambient || w.Mode == HasSidecar) && !e.restrictsClients(w)
+	})
+}
+
+// open are the first services behind a waypoint of which that is so.
+func (e *enforcementQuery) bypassableServices(g *Gateway) []*Service {
+	some, known := e.mesh.bypassableCache[g]
+	if known {
+		return some
+	}
+	for _, s := range e.mesh.servicesByWaypoint[g] {
+		if e.allowsBypass(s) {
+			if some = append(some, s); len(some) == maxListedNames {
+				break
+			}
+		}
+	}
+	e.mesh.bypassableCache[g] = some
+	return some
+}
+
+// closed tells whether ALLOW policies say which clients may connect to a workload.
+func (e *enforcementQuery) restrictsClients(w *Workload) bool {
+	closed, known := e.mesh.restrictedCache[w]
+	if known {
+		return closed
+	}
+	selecting, plain := e.candidatePolicies(w)
+	guarded, open := false, false
+	for _, list := range append(plain, selecting) {
+		for _, other := range list {
+			p := e.withPolicy(other)
+			if open || !p.isEnforcedAllowFor(w) {
+				continue
+			}
+			guarded = true
+			open = slices.ContainsFunc(other.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { // for everybody
+				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 { // which sees HTTP, too
+					return true
+				}
+				return len(clientFields(r)) == 0 && !effectAtZtunnel(r, true).neverMatches
+			})
+		}
+	}
+	e.mesh.restrictedCache[w] = guarded && !open
+	return guarded && !open
+}

@@ -1,0 +1,74 @@
+package istio
+
+import (
+	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// sourceIP completes a field about the address of the client. Inside a tunnel the connection's own peer is the proxy itself, so
+// istiod asks for the tunnel's peer, which the listener of the tunnels leaves in filter state. Older releases ask for the
+// connection's peer.
+func (t *ruleTranslator) sourceIPField(f ruleField[*rbacv3.Principal]) ruleField[*rbacv3.Principal] {
+	if t.target.Version.matchesTunnelPeerIP() {
+		f.matchField = t.tunnelPeerPrincipals
+	} else {
+		f.matchValue = directRemoteIPPrincipal
+	}
+	return f
+}
+
+func directRemoteIPPrincipal(v string) (*rbacv3.Principal, error) {
+	c, err := parseCIDR(v)
+	if err != nil {
+		return nil, err
+	}
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_DirectRemoteIp{DirectRemoteIp: c}}, nil
+}
+
+// tunnelPeer writes both sides so that an address that is not there fails closed. A matcher of filter state does not match a
+// missing object, inverted or not. So ALLOW uses it as it is, and the other actions deny its opposite.
+func (t *ruleTranslator) tunnelPeerPrincipals(f *ruleField[*rbacv3.Principal]) ([]*rbacv3.Principal, error) {
+	var out []*rbacv3.Principal
+	for _, side := range []struct {
+		values []string
+		inside bool // the address has to lie in one of the ranges
+	}{{f.values, true}, {f.notValues, false}} {
+		ranges, err := t.parseCIDRs(f.path, side.values)
+		if err != nil {
+			return nil, err
+		}
+		switch {
+		case len(ranges) == 0:
+		case t.isAllow:
+			out = append(out, peerAddressPrincipal(ranges, !side.inside))
+		default:
+			out = append(out, notPrincipal(peerAddressPrincipal(ranges, side.inside)))
+		}
+	}
+	return out, nil
+}
+
+func (t *ruleTranslator) parseCIDRs(path string, values []string) ([]*xdscorev3.CidrRange, error) {
+	var out []*xdscorev3.CidrRange
+	for _, v := range values {
+		c, err := parseCIDR(v)
+		if err != nil {
+			if err := t.dropValue(path, err); err != nil {
+				return nil, err
+			}
+			continue
+		}
+		out = append(out, &xdscorev3.CidrRange{AddressPrefix: c.GetAddressPrefix(), PrefixLen: c.GetPrefixLen()})
+	}
+	return out, nil
+}
+
+func peerAddressPrincipal(ranges []*xdscorev3.CidrRange, invert bool) *rbacv3.Principal {
+	return &rbacv3.Principal{Identifier: &rbacv3.Principal_FilterState{FilterState: &matcherv3.FilterStateMatcher{
+		Key:     authz.PeerDirectRemoteIP,
+		Matcher: &matcherv3.FilterStateMatcher_AddressMatch{AddressMatch: &matcherv3.AddressMatcher{Ranges: ranges, InvertMatch: invert}},
+	}}}
+}

@@ -1,0 +1,72 @@
+package rbac
+
+import (
+	"fmt"
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// A mistake in a matcher of a header is an error that names the field, and never a matcher that says something else.
+func TestInvalidHeaderMatchersAreRejected(t *testing.T) {
+	for matcher, want := range map[string]string{
+		`"safe_regex_match": {"regex": "("}`:             "header.safe_regex_match: error parsing regexp",
+		`"string_match": {"safe_regex": {"regex": "("}}`: "header.string_match.safe_regex: error parsing regexp",
+		`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`: "header.string_match.ignore_case: " +
+			"cannot be used with safe_regex",
+	} {
+		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`), httpLayer)
+		if err == nil || !strings.HasPrefix(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", matcher, err, want)
+		}
+	}
+}
+
+// A range of ports is half open, not empty, and within 0 to 65535.
+func TestPortRangeValidation(t *testing.T) {
+	for r, ok := range map[[2]int32]bool{{0, 65536}: true, {80, 81}: true, {-1, 80}: false, {80, 65537}: false, {80, 80}: false, {81, 80}: false} {
+		_, err := translatePermission(parseJSON(t, &rbacv3.Permission{}, fmt.Sprintf(`{"destination_port_range": {"start": %d, "end": %d}}`, r[0], r[1])), httpLayer)
+		if (err == nil) != ok {
+			t.Errorf("%v: %v", r, err)
+		}
+	}
+}
+
+// The API's constraints forbid these. The translation does not rely on that, since each would be read as an ALLOW of everything.
+func TestTranslationWithoutValidation(t *testing.T) {
+	for rules, want := range map[string]string{
+		`{"action": 77}`: "action: unknown value 77",
+		`{"policies": {"p": {"permissions": [{"any": false}]}}}`: `policy "p": permissions[0].any: must be true`,
+	} {
+		if _, err := translateRules(parseJSON(t, &rbacv3.RBAC{}, rules), httpLayer); err == nil || err.Error() != want {
+			t.Errorf("%s: %v, want %s", rules, err, want)
+		}
+	}
+}
+
+// The filter state with the tunnel's client becomes a test of the address itself. Its double negation, which istiod writes for a DENY, is undone.
+func TestTunnelPeerAddressTranslation(t *testing.T) {
+	state := func(key string, invert bool) string {
+		return fmt.Sprintf(`{"filter_state": {"key": %q, "address_match": {"ranges": [{"address_prefix": "10.0.0.0", "prefix_len": 8}], "invert_match": %t}}}`, key, invert)
+	}
+	notID := func(id string) string { return `{"not_id": ` + id + `}` }
+	ten := netip.MustParsePrefix("10.0.0.0/8")
+	inside := authz.Or{&authz.IP{Of: authz.DirectRemoteIP, Range: ten}}
+	for id, want := range map[string]authz.Clause{
+		state(authz.PeerDirectRemoteIP, false):        inside,
+		state(authz.PeerDirectRemoteIP, true):         &authz.Not{Clause: inside},
+		notID(state(authz.PeerDirectRemoteIP, false)): &authz.Not{Clause: inside},
+		notID(state(authz.PeerDirectRemoteIP, true)):  inside,
+		notID(state("other", true)):                   &authz.Not{Clause: &authz.FilterStateIP{Key: "other", Ranges: []netip.Prefix{ten}, Invert: true}},
+		notID(notID(`{"any": true}`)):                 &authz.Not{Clause: &authz.Not{Clause: authz.Always{}}},
+	} {
+		if got, err := translatePrincipal(parseJSON(t, &rbacv3.Principal{}, id), httpLayer); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: %#v, %v", id, got, err)
+		}
+	}
+}

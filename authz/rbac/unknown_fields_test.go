@@ -1,0 +1,96 @@
+package rbac
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// newField is a field of a newer API.
+var unknownFieldBytes = protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1)
+
+func isUnknownFieldError(err error) bool {
+	return err != nil && strings.Contains(err.Error(), "unknown field number 77 in ")
+}
+
+// A field that is not known is refused in every message, also of the kinds that istiod does not write, and inside every extension. So is an
+// extension that cannot be read.
+func TestUnknownFieldsRejectedInEveryMessage(t *testing.T) {
+	rules := func(permission, principal string) fixtureBlock {
+		return fixtureBlock{"rules:\n", `policies: {p: {permissions: [{` + permission + `}], principals: [{` + principal + `}]}}`}
+	}
+	const anything, inputMatchers = `any: true`, `"@type": envoy.extensions.matching.input_matchers.`
+	for _, b := range []fixtureBlock{
+		rules(`destination_ip: {address_prefix: 10.0.0.1}`, anything),
+		rules(`header: {name: x, range_match: {start: 1, end: 2}}`, anything),
+		rules(anything, `remote_ip: {address_prefix: 10.0.0.1}`),
+		{"network filter:\n", `rules: {}`},
+		{"rules:\n", `audit_logging_options: {logger_configs: [{audit_logger: {name: l,
+          typed_config: {"@type": envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog}}}]}`},
+		treeBlock(matcherTreeYAML(headerInput, ipMatcherYAML(allowAction))),
+		treeBlock(matcherTreeYAML(networkInputPrefix+`FilterStateInput, key: k`, `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.ServerNameMatcher,
+			domain_matchers: [{domains: [a], on_match: `+allowAction+`}]}}`)),
+		treeBlock(allowIfYAML(networkInputPrefix+`SourceIPInput`,
+			`custom_match: {name: m, typed_config: {`+inputMatchers+`ip.v3.Ip, stat_prefix: s, cidr_ranges: [{address_prefix: 10.0.0.1}]}}`)),
+		treeBlock(allowIfYAML(networkInputPrefix+`DynamicMetadataInput, filter: f, path: [{key: k}]`,
+			`custom_match: {name: m, typed_config: {`+inputMatchers+`metadata.v3.Metadata, value: {bool_match: true}}}`)),
+	} {
+		config := parseBlock(t, b)
+		if _, err := compileMessage(config); err != nil {
+			t.Fatalf("%s: %v", b.body, err)
+		}
+		forEachMessage(config.ProtoReflect(), func(m protoreflect.Message) {
+			m.SetUnknown(unknownFieldBytes)
+			if _, err := compileMessage(config); !isUnknownFieldError(err) {
+				t.Errorf("in %s: %v", m.Descriptor().FullName(), err)
+			}
+			m.SetUnknown(nil)
+
+			extension, ok := m.Interface().(*anypb.Any)
+			if !ok {
+				return
+			}
+			value := extension.Value
+			extension.Value = slices.Concat(value, unknownFieldBytes)
+			if _, err := compileMessage(config); !isUnknownFieldError(err) {
+				t.Errorf("in %s: %v", extension.TypeUrl, err)
+			}
+			extension.Value = slices.Concat(value, unknownFieldBytes[:1])
+			if _, err := compileMessage(config); err == nil {
+				t.Errorf("%s is cut short, and taken", extension.TypeUrl)
+			}
+			extension.Value = value
+		})
+	}
+}
+
+// One policy of many is found, in whatever order the map gives them.
+func TestUnknownFieldInOneOfManyPolicies(t *testing.T) {
+	rules := &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{}}
+	for i := range 100 {
+		rules.Policies[fmt.Sprint("p", i)] = parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"any": true}], "principals": [{"any": true}]}`)
+	}
+	rules.Policies["p50"].ProtoReflect().SetUnknown(unknownFieldBytes)
+	if _, err := Compile(rules); !isUnknownFieldError(err) || !strings.HasPrefix(err.Error(), `policies["p50"]: `) {
+		t.Error(err)
+	}
+}
+
+// The search for unknown fields goes on behind a map of numbers, and into the extension of a string matcher.
+func TestUnknownFieldsInUnsupportedMessages(t *testing.T) {
+	cel := parseJSON(t, &rbacv3.Policy{}, `{"checked_condition": {"source_info": {"positions": {"1": 1}, "macro_calls": {"1": {}}}}}`)
+	cel.GetCheckedCondition().GetSourceInfo().GetMacroCalls()[1].ProtoReflect().SetUnknown(unknownFieldBytes)
+	custom := parseJSON(t, &rbacv3.Policy{}, `{"permissions": [{"url_path": {"path": {"custom": {"name": "c"}}}}]}`)
+	custom.GetPermissions()[0].GetUrlPath().GetPath().GetCustom().ProtoReflect().SetUnknown(unknownFieldBytes)
+	for _, p := range []*rbacv3.Policy{cel, custom} {
+		if err := rejectUnknownFields(&rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{"p": p}}); !isUnknownFieldError(err) {
+			t.Errorf("%v: %v", p, err)
+		}
+	}
+}

@@ -1,0 +1,189 @@
+package authz
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
+)
+
+const spiffeScheme = "spiffe://"
+
+// SetIdentity sets the client's authenticated SPIFFE identity, such as
+// "spiffe://cluster.local/ns/shop/sa/web". The scheme is optional. Other keys
+// of r.FilterState stay available.
+//
+// An empty identity marks the client as unauthenticated: no ALLOW rule about
+// identities matches it, and every DENY rule about identities does. An invalid
+// identity has the same effect and also returns an error.
+func (r *Request) SetIdentity(identity string) error {
+	var err error
+	if identity != "" {
+		if !strings.Contains(identity, "://") {
+			identity = spiffeScheme + identity
+		}
+		if !isSPIFFEID(identity) {
+			err = fmt.Errorf("invalid identity %q: must be a SPIFFE ID such as spiffe://cluster.local/ns/shop/sa/web", identity)
+			identity = ""
+		}
+	}
+	other := r.FilterState
+	if previous, ok := other.(identityFilterState); ok {
+		other = previous.fallback
+	}
+	r.FilterState, r.PeerUnknown = identityFilterState{identity, other}, identity == ""
+	return err
+}
+
+// isSPIFFEID reports whether id has a trust domain and a path, and nothing that
+// could be read in two ways.
+func isSPIFFEID(id string) bool {
+	u, err := url.Parse(id)
+	if err != nil || !strings.HasPrefix(id, spiffeScheme) || strings.ContainsAny(id, "%?#@ ") {
+		return false
+	}
+	return u.Host != "" && u.Port() == "" && u.Path != "" &&
+		!slices.ContainsFunc(strings.Split(u.Path[1:], "/"), func(s string) bool { return s == "" || s == "." || s == ".." })
+}
+
+type identityFilterState struct {
+	identity string
+	fallback FilterState
+}
+
+func (s identityFilterState) FilterState(key string) (string, bool) {
+	if key == PeerPrincipal {
+		return s.identity, s.identity != ""
+	}
+	if s.fallback == nil {
+		return "", false
+	}
+	return s.fallback.FilterState(key)
+}
+
+// identity returns the SPIFFE ID in the certificate, or "" if it has none. A
+// certificate with several IDs, or with an uppercase scheme, is ambiguous.
+func (p *Peer) spiffeID() (id string, ambiguous bool) {
+	if p == nil {
+		return "", false
+	}
+	for _, uri := range p.URISANs {
+		if len(uri) < len(spiffeScheme) || !strings.EqualFold(uri[:len(spiffeScheme)], spiffeScheme) {
+			continue
+		}
+		if id != "" && id != uri || !strings.HasPrefix(uri, spiffeScheme) {
+			return "", true
+		}
+		id = uri
+	}
+	return id, false
+}
+
+// UsePeerIdentity makes the chain take the client's identity from Request.Peer
+// whenever Request.FilterState has none. By default it does so only if
+// FilterState is nil, because Envoy treats the two as independent. Chains from
+// package policyfile have this setting. Call it before the chain is first used.
+func (c Chain) UsePeerIdentity() {
+	for _, stage := range c {
+		for _, set := range []*PolicySet{stage.Shadow, stage.Enforced} {
+			if set != nil {
+				set.usePeerIdentity = true
+			}
+		}
+	}
+}
+
+// readsPeer reports whether the certificate stands in for a missing PeerPrincipal.
+func (s *PolicySet) usesPeerCertificate(r *Request) bool {
+	return r.Peer != nil && (s.usePeerIdentity || r.FilterState == nil)
+}
+
+// identityUnknown reports whether a client without a [PeerPrincipal] may have
+// any identity.
+func (s *PolicySet) isIdentityUnknown(r *Request) bool {
+	if r.PeerUnknown || !s.usesPeerCertificate(r) {
+		return r.PeerUnknown
+	}
+	_, ambiguous := r.Peer.spiffeID()
+	return ambiguous
+}
+
+// SetHeaders replaces the request's headers. It accepts an http.Header or gRPC
+// metadata; names are case-insensitive. Later changes to the map have no effect.
+func (r *Request) SetHeaders(headers map[string][]string) {
+	lower := make(headerMap, len(headers))
+	for _, name := range slices.Sorted(maps.Keys(headers)) {
+		key := strings.ToLower(name)
+		lower[key] = append(lower[key], headers[name]...)
+	}
+	r.Headers = lower
+}
+
+type headerMap map[string][]string
+
+func (h headerMap) Header(name string, i int) (string, bool) {
+	if values := h[name]; i < len(values) {
+		return values[i], true
+	}
+	return "", false
+}
+
+// jwtFilter is the metadata namespace in which policies look for claims.
+const jwtMetadataNamespace = "envoy.filters.http.jwt_authn"
+
+// SetClaims sets the claims of a JWT that the caller has verified, for rules
+// about requestPrincipals and request.auth. Nil means that there is no token.
+// As in Istio, the claims "scope" and "permission" are split at spaces. Other
+// namespaces of r.Metadata stay available.
+//
+// SetClaims returns an error if the claims cannot be encoded as JSON. The
+// caller must then deny the request.
+func (r *Request) SetClaims(claims map[string]any) error {
+	m := claimsMetadata{fallback: r.Metadata}
+	if previous, ok := m.fallback.(claimsMetadata); ok {
+		m.fallback = previous.fallback
+	}
+	r.Metadata = m
+	if claims == nil {
+		return nil
+	}
+	payload := &structpb.Struct{}
+	text, err := json.Marshal(claims) // JWT libraries use their own types for values.
+	if err == nil {
+		err = payload.UnmarshalJSON(text)
+	}
+	if err != nil {
+		return fmt.Errorf("invalid token claims: %w", err)
+	}
+	for _, name := range []string{"scope", "permission"} {
+		if value, ok := payload.GetFields()[name].GetKind().(*structpb.Value_StringValue); ok {
+			list := &structpb.ListValue{}
+			for word := range strings.FieldsSeq(value.StringValue) {
+				list.Values = append(list.Values, structpb.NewStringValue(word))
+			}
+			payload.Fields[name] = structpb.NewListValue(list)
+		}
+	}
+	m.claims = &structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}}
+	r.Metadata = m
+	return nil
+}
+
+type claimsMetadata struct {
+	claims   *structpb.Struct
+	fallback Metadata
+}
+
+func (m claimsMetadata) Metadata(source MetadataSource, filter string) *structpb.Struct {
+	if source == DynamicMetadata && filter == jwtMetadataNamespace {
+		return m.claims
+	}
+	if m.fallback == nil {
+		return nil
+	}
+	return m.fallback.Metadata(source, filter)
+}

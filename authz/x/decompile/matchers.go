@@ -1,0 +1,261 @@
+package decompile
+
+import (
+	"net/netip"
+	"regexp"
+	"strconv"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	uritemplatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/path/match/uri_template/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// values says what one matcher asks for: by the key of the condition that it could be, the value in Istio's notation. There is
+// more than one where istiod makes the same of different things.
+type valueByKey map[string]string
+
+// Keys that are not keys of conditions: they stand in operations and sources alone.
+const (
+	keyHost      = "hosts"
+	keyMethod    = "methods"
+	keyPath      = "paths"
+	keyPort      = "destination.port"
+	jwtFilter    = "envoy.filters.http.jwt_authn"
+	claimPrefix  = "request.auth.claims"
+	spiffePrefix = "spiffe://"
+)
+
+// notation writes a string matcher as policies do. ok is false for one that they cannot express.
+func stringMatcherPattern(m *matcherv3.StringMatcher) (string, bool) {
+	switch p := m.GetMatchPattern().(type) {
+	case *matcherv3.StringMatcher_Exact:
+		return p.Exact, p.Exact != "" && !strings.HasPrefix(p.Exact, "*") && !strings.HasSuffix(p.Exact, "*")
+	case *matcherv3.StringMatcher_Prefix:
+		return p.Prefix + "*", p.Prefix != ""
+	case *matcherv3.StringMatcher_Suffix:
+		return "*" + p.Suffix, p.Suffix != ""
+	case *matcherv3.StringMatcher_SafeRegex:
+		return "*", p.SafeRegex.GetRegex() == ".+"
+	}
+	return "", false
+}
+
+func headerMatcherPattern(h *routev3.HeaderMatcher) (string, bool) {
+	if h.GetPresentMatch() && !h.GetInvertMatch() {
+		return "*", true
+	}
+	return stringMatcherPattern(h.GetStringMatch())
+}
+
+func formatCIDR(c *corev3.CidrRange) (string, bool) {
+	a, err := netip.ParseAddr(c.GetAddressPrefix())
+	if err != nil {
+		return "", false
+	}
+	if bits := int(c.GetPrefixLen().GetValue()); bits != a.BitLen() {
+		return a.String() + "/" + strconv.Itoa(bits), true
+	}
+	return a.String(), true
+}
+
+func singleValue(key, value string, ok bool) valueByKey {
+	if !ok {
+		return nil
+	}
+	return valueByKey{key: value}
+}
+
+func permissionValues(p *rbacv3.Permission) valueByKey {
+	switch r := p.GetRule().(type) {
+	case *rbacv3.Permission_Header:
+		value, ok := headerMatcherPattern(r.Header)
+		switch r.Header.GetName() {
+		case ":authority":
+			return singleValue(keyHost, value, ok)
+		case ":method":
+			return singleValue(keyMethod, value, ok)
+		}
+	case *rbacv3.Permission_UrlPath:
+		value, ok := stringMatcherPattern(r.UrlPath.GetPath())
+		return singleValue(keyPath, value, ok)
+	case *rbacv3.Permission_UriTemplate:
+		var t uritemplatev3.UriTemplateMatchConfig
+		if err := r.UriTemplate.GetTypedConfig().UnmarshalTo(&t); err != nil {
+			return nil
+		}
+		parts := strings.Split(t.GetPathTemplate(), "/")
+		for i, part := range parts {
+			if part == "*" || part == "**" {
+				parts[i] = "{" + part + "}"
+			}
+		}
+		return valueByKey{keyPath: strings.Join(parts, "/")}
+	case *rbacv3.Permission_DestinationPort:
+		return valueByKey{keyPort: strconv.Itoa(int(r.DestinationPort))}
+	case *rbacv3.Permission_DestinationIp:
+		value, ok := formatCIDR(r.DestinationIp)
+		return singleValue("destination.ip", value, ok)
+	case *rbacv3.Permission_RequestedServerName:
+		value, ok := stringMatcherPattern(r.RequestedServerName)
+		return singleValue("connection.sni", value, ok)
+	case *rbacv3.Permission_Metadata:
+		if path := metadataPath(r.Metadata); len(path) == 1 && !r.Metadata.GetInvert() {
+			value, ok := metadataValuePattern(r.Metadata.GetValue())
+			return singleValue("experimental."+r.Metadata.GetFilter()+"["+path[0]+"]", value, ok)
+		}
+	}
+	return nil
+}
+
+// filterValue is one value; several are one or_match, which listOf takes apart.
+func metadataValuePattern(v *matcherv3.ValueMatcher) (string, bool) {
+	if l := v.GetListMatch(); l != nil {
+		value, ok := stringMatcherPattern(l.GetOneOf().GetStringMatch())
+		return "[" + value + "]", ok
+	}
+	return stringMatcherPattern(v.GetStringMatch())
+}
+
+func metadataPath(m *matcherv3.MetadataMatcher) []string {
+	var out []string
+	for _, s := range m.GetPath() {
+		out = append(out, s.GetKey())
+	}
+	return out
+}
+
+var (
+	namespacePattern       = regexp.MustCompile(`^\.\*/ns/(.*)/\.\*$`)
+	serviceAccountPattern  = regexp.MustCompile(`^spiffe://\.\+/ns/([^/]*)/\(\.\+/\|\)sa/([^/]*)\(/\.\+\)\?$`)
+	trustDomainPattern     = regexp.MustCompile(`^spiffe://(.*)/\.\*$`)
+	principalSuffixPattern = regexp.MustCompile(`^spiffe://\.\*(.*)$`)
+	escapedCharPattern     = regexp.MustCompile(`\\(.)`)
+)
+
+func principalValues(p *rbacv3.Principal) valueByKey {
+	switch id := p.GetIdentifier().(type) {
+	case *rbacv3.Principal_FilterState:
+		if id.FilterState.GetKey() == authz.PeerPrincipal {
+			return identityValues(id.FilterState.GetStringMatch())
+		}
+	case *rbacv3.Principal_DirectRemoteIp:
+		value, ok := formatCIDR(id.DirectRemoteIp)
+		return singleValue("source.ip", value, ok)
+	case *rbacv3.Principal_RemoteIp:
+		value, ok := formatCIDR(id.RemoteIp)
+		return singleValue("remote.ip", value, ok)
+	case *rbacv3.Principal_Header:
+		value, ok := headerMatcherPattern(id.Header)
+		return singleValue("request.headers["+id.Header.GetName()+"]", value, ok)
+	case *rbacv3.Principal_AndIds:
+		return requestPrincipalValues(id.AndIds.GetIds())
+	}
+	return nil
+}
+
+// identityValues reads what istiod makes of principals, namespaces, service accounts and trust domains. Whether a name was
+// quoted depends on istiod's version; the quoting is undone, and the check at the end tells if that was right.
+func identityValues(m *matcherv3.StringMatcher) valueByKey {
+	plain := func(s string) string {
+		return escapedCharPattern.ReplaceAllString(strings.ReplaceAll(s, ".*", "*"), "$1")
+	}
+	expr := m.GetSafeRegex().GetRegex()
+	switch p := m.GetMatchPattern().(type) {
+	case *matcherv3.StringMatcher_Exact:
+		value, ok := strings.CutPrefix(p.Exact, spiffePrefix)
+		return singleValue("source.principal", value, ok)
+	case *matcherv3.StringMatcher_Prefix:
+		value, ok := strings.CutPrefix(p.Prefix, spiffePrefix)
+		out := singleValue("source.principal", value+"*", ok && value != "")
+		switch domain, end := strings.CutSuffix(value, "/"); {
+		case ok && value == "":
+			return valueByKey{"source.trustDomain": "*"}
+		case ok && end && !strings.Contains(domain, "/"):
+			out["source.trustDomain"] = domain
+		}
+		return out
+	case *matcherv3.StringMatcher_SafeRegex:
+		if expr == ".+" {
+			return valueByKey{"source.principal": "*"}
+		}
+		if f := serviceAccountPattern.FindStringSubmatch(expr); f != nil {
+			return valueByKey{"source.serviceAccount": plain(f[1]) + "/" + plain(f[2])}
+		}
+		if f := namespacePattern.FindStringSubmatch(expr); f != nil {
+			return valueByKey{"source.namespace": plain(f[1])}
+		}
+		out := valueByKey{}
+		if f := trustDomainPattern.FindStringSubmatch(expr); f != nil {
+			out["source.trustDomain"] = escapedCharPattern.ReplaceAllString(strings.ReplaceAll(f[1], "[^/]*", "*"), "$1")
+		}
+		if f := principalSuffixPattern.FindStringSubmatch(expr); f != nil {
+			out["source.principal"] = "*" + plain(f[1])
+		}
+		return out
+	}
+	return nil
+}
+
+// requestPrincipal reads issuer and subject.
+func requestPrincipalValues(ids []*rbacv3.Principal) valueByKey {
+	if len(ids) != 2 {
+		return nil
+	}
+	claim := func(p *rbacv3.Principal, name string) (*matcherv3.StringMatcher, bool) {
+		path := metadataPath(p.GetMetadata())
+		return p.GetMetadata().GetValue().GetStringMatch(), len(path) == 2 && path[1] == name && p.GetMetadata().GetFilter() == jwtFilter
+	}
+	issMatcher, okIss := claim(ids[0], "iss")
+	subMatcher, okSub := claim(ids[1], "sub")
+	iss, plainIss := stringMatcherPattern(issMatcher)
+	sub, plainSub := stringMatcherPattern(subMatcher)
+	if !okIss || !okSub || !plainIss || !plainSub {
+		return nil
+	}
+	const key = "request.auth.principal"
+	switch {
+	case iss == "*" && sub == "*":
+		return valueByKey{key: "*"}
+	case iss == "*" && strings.HasPrefix(sub, "*"):
+		return valueByKey{key: sub}
+	case sub == "*" && strings.HasSuffix(iss, "*"):
+		return valueByKey{key: iss}
+	}
+	return valueByKey{key: iss + "/" + sub}
+}
+
+// claimValues reads a condition on a claim: all of its values are in one matcher.
+func claimValues(m *matcherv3.MetadataMatcher) (key string, list []string) {
+	path := metadataPath(m)
+	if m.GetFilter() != jwtFilter || m.GetInvert() || len(path) < 2 {
+		return "", nil
+	}
+	both := m.GetValue().GetOrMatch().GetValueMatchers() // an element of a list, or a string
+	if len(both) != 2 {
+		return "", nil
+	}
+	all := []*matcherv3.ValueMatcher{both[1]}
+	if many := both[1].GetOrMatch(); many != nil {
+		all = many.GetValueMatchers()
+	}
+	for _, v := range all {
+		value, ok := stringMatcherPattern(v.GetStringMatch())
+		if !ok {
+			return "", nil
+		}
+		list = append(list, value)
+	}
+	switch names := path[1:]; {
+	case len(names) == 1 && names[0] == "aud":
+		return "request.auth.audiences", list
+	case len(names) == 1 && names[0] == "azp":
+		return "request.auth.presenter", list
+	default:
+		return claimPrefix + "[" + strings.Join(names, "][") + "]", list
+	}
+}

@@ -1,0 +1,32 @@
+package jwtsim
+
+import (
+	"encoding/binary"
+	"os"
+	"path/filepath"
+	"testing"
+	"unicode/utf16"
+)
+
+// A token is read as people copy and save it: with the header that it came in, in quotes, and in the encodings of editors.
+func TestReadAcceptsPastedTokens(t *testing.T) {
+	const plain = "eyJhbGciOiJub25lIn0.eyJpc3MiOiJhIn0." // {"iss":"a"}
+	utf16le := []byte("\xff\xfe")
+	for _, unit := range utf16.Encode([]rune("Bearer " + plain + "\r\n")) {
+		utf16le = binary.LittleEndian.AppendUint16(utf16le, unit)
+	}
+	for _, text := range []string{plain, `"` + plain + `"`, "Bearer " + plain, "bearer  " + plain, "Authorization: Bearer " + plain, `"Bearer ` + plain + `"`, "\ufeff" + plain + "\n", "\ufeffBearer " + plain, string(utf16le)} {
+		file := filepath.Join(t.TempDir(), "token")
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		for _, from := range []string{text, file} {
+			if from == string(utf16le) {
+				continue // no shell passes that on
+			}
+			if got, err := Read(from); err != nil || got.DecodeErr != nil || got.Claims["iss"] != "a" {
+				t.Errorf("%q: %+v, %v", from, got, err)
+			}
+		}
+	}
+}

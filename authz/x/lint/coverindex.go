@@ -1,0 +1,149 @@
+package lint
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+)
+
+// coverers finds the alternatives that may cover another one. Who covers an alternative covers each of its values, and is found by its own (see keys). It is
+// kept by the values of the one test whose keys are rarest, so that of thousands for one target each is compared with a few.
+type coverIndex struct {
+	patternIndex
+	byAnchor   map[patternKey][]coverCandidate
+	unanchored []coverCandidate // without anchors
+}
+
+type coverCandidate struct {
+	*dnf.Alternative
+	policy     *policy
+	inputOrder int
+}
+
+func newCoverIndex(policies []*policy) *coverIndex {
+	c := &coverIndex{byAnchor: map[patternKey][]coverCandidate{}}
+	count := map[patternKey]int{}
+	for _, p := range policies {
+		for i := range p.alternatives {
+			for _, anchors := range c.anchorSets(&p.alternatives[i]) {
+				for _, anchor := range anchors {
+					count[anchor]++
+				}
+			}
+		}
+	}
+	place := 0
+	for _, p := range policies {
+		for i := range p.alternatives {
+			one := coverCandidate{&p.alternatives[i], p, place}
+			place++
+			var best []patternKey
+			least := 0
+			for _, anchors := range c.anchorSets(one.Alternative) {
+				n := 0
+				for _, anchor := range anchors {
+					n += count[anchor]
+				}
+				if best == nil || n < least {
+					best, least = anchors, n
+				}
+			}
+			if best == nil {
+				c.unanchored = append(c.unanchored, one)
+			}
+			for _, anchor := range best {
+				if at := c.byAnchor[anchor]; len(at) == 0 || at[len(at)-1].inputOrder != one.inputOrder { // of two values with one key
+					c.byAnchor[anchor] = append(at, one)
+				}
+			}
+		}
+	}
+	return c
+}
+
+// anchorsOf are the keys of each test of which all values have one.
+func (c *coverIndex) anchorSets(a *dnf.Alternative) [][]patternKey {
+	var out [][]patternKey
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		var anchors []patternKey
+		for _, v := range t.Values {
+			anchor, ok := c.anchorKey(a, t, v)
+			if !ok {
+				anchors = nil
+				break
+			}
+			anchors = append(anchors, anchor)
+		}
+		if anchors != nil {
+			out = append(out, anchors)
+		}
+	}
+	return out
+}
+
+// candidates may cover a, in their order.
+func (c *coverIndex) candidates(a *dnf.Alternative) []coverCandidate {
+	out := slices.Clone(c.unanchored)
+	for i := range a.Constraints {
+		t := &a.Constraints[i]
+		if len(t.Values) == 0 {
+			continue
+		}
+		add := func(k patternKey) { out = append(out, c.byAnchor[k]...) }
+		switch t.Dimension.Kind {
+		case dnf.Source:
+			if own, ok := c.anchorKey(a, t, t.Values[0]); ok {
+				add(own)
+				if namespace, _, whole := strings.Cut(own.literal, "/"); whole {
+					add(patternKey{t.Dimension, '=', 0, namespace})
+				}
+			}
+		case dnf.Token, dnf.Metadata, dnf.Unknown:
+		default:
+			c.forEachCoveringKey(t.Dimension, t.Values[0], add)
+		}
+	}
+	slices.SortFunc(out, func(a, b coverCandidate) int { return cmp.Compare(a.inputOrder, b.inputOrder) })
+	return slices.CompactFunc(out, func(a, b coverCandidate) bool { return a.inputOrder == b.inputOrder })
+}
+
+// anchor is the key of a value: for a client its namespace and account, or the namespace alone. What is written in several ways has none.
+func (c *coverIndex) anchorKey(a *dnf.Alternative, t *dnf.Constraint, v string) (patternKey, bool) {
+	switch t.Dimension.Kind {
+	case dnf.Token, dnf.Metadata, dnf.Unknown:
+		return patternKey{}, false
+	case dnf.Source:
+		namespace, account, ok := parseClientValue(a, t, v)
+		if !ok || strings.ContainsAny(namespace, "*{") {
+			return patternKey{}, false
+		}
+		if account != "" && !strings.Contains(account, "*") {
+			namespace += "/" + account
+		}
+		return patternKey{t.Dimension, '=', 0, namespace}, true
+	}
+	return c.add(t.Dimension, v)
+}
+
+// clientIn is the namespace of the clients that a value is for, and the account if it is for one.
+func parseClientValue(a *dnf.Alternative, t *dnf.Constraint, v string) (namespace, account string, ok bool) {
+	switch canonicalField(t) {
+	case "principals":
+		_, rest, found := strings.Cut(v, "/ns/")
+		namespace, rest, whole := strings.Cut(rest, "/")
+		account, _ = strings.CutPrefix(rest, "sa/")
+		return namespace, account, found && whole
+	case "namespaces":
+		return v, "", true
+	case "serviceAccounts":
+		_, account, found := strings.Cut(v, "/")
+		if !found {
+			account = v
+		}
+		return accountNamespace(v, a), account, true
+	}
+	return "", "", false
+}

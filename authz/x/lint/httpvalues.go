@@ -1,0 +1,343 @@
+package lint
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// expression is text that means something only in a regular expression and hardly stands in a path.
+var regexpSyntaxPattern = regexp.MustCompile(`\.\*|\.\+|^\^|\$$|\[[^]]*-[^]]*\]|\\[dwbs.]|\(.*\||\)\?`)
+
+// variable is a segment of a path as routers and OpenAPI write it: /{id}, /:id.
+var pathVariablePattern = regexp.MustCompile(`/(\{[^{}/]*\}|:[A-Za-z_][A-Za-z0-9_]*)`)
+
+func (l *linter) checkPath(x fieldValue) {
+	v := x.value
+	switch {
+	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
+		return
+	case regexpSyntaxPattern.MatchString(v):
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.consequence())
+		if as, same := regexpToPatterns(v); same {
+			x.reportWithReplacement(l, "path-regex", text, as...)
+		} else if as != nil {
+			x.report(l, "path-regex", text, "the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
+				"exactly the same paths: {*} matches any single segment")
+		} else {
+			x.report(l, "path-regex", text, "use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
+				"/api/{**})")
+		}
+		return
+	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && pathVariablePattern.MatchString(v):
+		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
+			"number of segments), %s", v, x.consequence()), pathVariablePattern.ReplaceAllString(v, "/{*}"))
+		return
+	case strings.Contains(v, "://"):
+		x.report(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.consequence()), "move the host to hosts, and "+
+			"keep only the path here")
+		return
+	case strings.ContainsAny(v, "?"):
+		x.report(l, "path-form", fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.consequence()),
+			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one", v[:strings.IndexByte(v, '?')]))
+		return
+	case strings.Contains(v, "#"):
+		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v, x.consequence()), v[:strings.IndexByte(v, '#')])
+		return
+	case l.checkInnerWildcard(x):
+		return
+	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
+		x.reportWithReplacement(l, "path-form", fmt.Sprintf("%q does not start with a slash, %s", v, x.consequence()), "/"+v)
+		return
+	}
+	if l.checkPathNormalized(x) {
+		return
+	}
+	if base := strings.TrimSuffix(v, "*"); base != v && !x.negated && x.policy.isAllow() && len(base) > 1 && base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
+		x.report(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
+			"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
+			"paths below it, use %s and %s/*", base, base, base))
+	}
+}
+
+// segment is a regular expression for one segment, and nothing else.
+var segmentRegexpPattern = regexp.MustCompile(`^(\[\^/\][+*]|\[[-0-9A-Za-z_]+\]\+|\\[dw]\+|\.\+|\.\*)$`)
+
+// plain writes a regular expression as patterns of policies; nil if there are none that are near. Same tells that they match the same paths: others would let in,
+// or lock out, somebody whom the expression was not meant for.
+func regexpToPatterns(expression string) (patterns []string, same bool) {
+	v := strings.ReplaceAll(strings.TrimSuffix(strings.TrimPrefix(expression, "^"), "$"), `\.`, ".")
+	if !strings.HasPrefix(v, "/") {
+		return nil, false
+	}
+	tails := []string{""}
+	if rest, ok := strings.CutSuffix(v, "(/.*)?"); ok {
+		v, tails = rest, []string{"", "/*"}
+	} else if rest, ok := strings.CutSuffix(strings.Replace(v, "(.*)", ".*", 1), ".*"); ok {
+		v, tails = rest, []string{"*"}
+	}
+	segments := strings.Split(v, "/")
+	whole, same := false, true
+	for i, s := range segments {
+		if segmentRegexpPattern.MatchString(s) {
+			segments[i], whole, same = "{*}", true, same && strings.HasPrefix(s, "[^/]")
+		} else if strings.ContainsAny(s, `[]()|+*?\{}^$`) {
+			return nil, false
+		}
+	}
+	for _, tail := range tails {
+		one := strings.Join(segments, "/") + tail
+		if whole && tail != "" {
+			if !strings.HasSuffix(one, "/*") {
+				return nil, false
+			}
+			one = strings.TrimSuffix(one, "*") + "{**}"
+		}
+		patterns = append(patterns, one)
+	}
+	return patterns, same
+}
+
+// normal reports a path that no request has after normalisation.
+func (l *linter) checkPathNormalized(x fieldValue) bool {
+	literal := strings.Trim(x.value, "*")
+	if literal == "" || !strings.HasPrefix(literal, "/") {
+		return false
+	}
+	normal, _, ok := pathnorm.Normalize(literal, l.pathOptions)
+	if strings.HasSuffix(x.value, "*") { // what follows may complete a last segment that begins with dots
+		if cut := strings.LastIndexByte(literal, '/'); strings.Trim(literal[cut:], "/.") == "" {
+			normal, _, ok = pathnorm.Normalize(literal[:cut+1], l.pathOptions)
+			literal = literal[:cut+1]
+		}
+	}
+	if ok && normal == literal {
+		return false
+	}
+	x.reportWithReplacement(l, "path-not-normal", fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.value, l.set.PathNormalization(), x.consequence()),
+		strings.Replace(x.value, literal, normal, 1)) // with its wildcards
+	return true
+}
+
+func (l *linter) checkHost(x fieldValue) {
+	v := x.value
+	switch {
+	case strings.Contains(v, "://"), strings.Contains(v, "/"):
+		x.report(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v, x.consequence()), "keep only the host here, and "+
+			"move the path to paths")
+	case l.checkInnerWildcard(x):
+	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
+		x.reportWithReplacement(l, "wide-host", fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
+	}
+}
+
+// lists looks at a test as a whole.
+func (l *linter) checkConstraint(p *policy, t dnf.Constraint) {
+	switch t.Dimension.Kind {
+	case dnf.Host:
+		l.checkHostPorts(p, t.Values, t.Field, false)
+		l.checkHostPorts(p, t.NotValues, t.NotField, true)
+	case dnf.Path:
+		l.checkPathBypass(p, t)
+	case dnf.Header:
+		if p.isDeny() && len(t.Values) > 0 {
+			l.report(p, "header-bypass", t.Field, fmt.Sprintf("the client controls the header %s and can bypass the "+
+				"rule by omitting the header or by sending several values, such as %q",
+				t.Dimension.Name, t.Values[0]+",x"),
+				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
+		}
+	}
+	l.checkHeaderName(p, t)
+}
+
+// hostPorts asks that for each host its forms with a port are there too.
+func (l *linter) checkHostPorts(p *policy, hosts []string, field string, not bool) {
+	ported, wild := map[string]bool{}, map[string]bool{} // names with a port, and beginnings
+	for _, h := range hosts {
+		h = strings.ToLower(h)
+		if name, _, ok := strings.Cut(h, ":"); ok {
+			ported[name] = true
+		}
+		if beginning, ok := strings.CutSuffix(h, "*"); ok {
+			wild[beginning] = true
+		}
+	}
+	var bare []string
+	for _, h := range hosts {
+		if h == "*" || strings.Contains(h, ":") || strings.HasSuffix(h, "*") || strings.Contains(h, "/") {
+			continue
+		}
+		lower := strings.ToLower(h)
+		withPort := ported[lower]
+		for i := range len(lower) + 1 {
+			withPort = withPort || wild[lower[:i]]
+		}
+		if !withPort {
+			bare = append(bare, h)
+		}
+	}
+	if len(bare) == 0 {
+		return
+	}
+	severity := l.severity["host-port"]
+	if labels := p.Spec.GetSelector().GetMatchLabels(); p.isAllow() && !not && (p.targetsIngressGateway() || l.set.IsGateway(p.Namespace, labels)) {
+		return // A gateway's clients use the default ports, and a mismatch only denies.
+	}
+	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
+	switch {
+	case p.isAllow() && !not:
+		text += "their requests are denied"
+	case p.isDeny() && !not:
+		text += "those requests bypass this DENY rule. Any client can bypass the rule by adding a port"
+	default:
+		text += "those requests are not excluded by notHosts (or notValues)"
+		if p.isAllow() {
+			text += ". Any client can reach an excluded host by adding a port"
+		}
+	}
+	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoteList(bare))
+	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 { // a pattern has one star
+		l.reportWithSeverity(severity, p, "host-port", field, text, fmt.Sprintf("also list each host with the ports that "+
+			"clients use, such as %q", bare[i]+":8080"))
+		return
+	}
+	var with []string
+	for _, h := range bare {
+		with = append(with, h+":*")
+	}
+	l.proposeEdit(l.reportWithSeverity(severity, p, "host-port", field, text, "add "+quoteList(with)), p, field, with...)
+}
+
+// spelling is another way of writing a path, that some server takes for the same.
+type pathVariant struct{ path, description string }
+
+// spellings of the last segment of a path; what stands before may have to be as it is.
+func pathVariants(p string) []pathVariant {
+	at := strings.LastIndexByte(strings.TrimSuffix(p, "/"), '/') + 1
+	head, last := p[:at], p[at:]
+	flipped := strings.ToUpper(last)
+	if flipped == last {
+		flipped = strings.ToLower(last)
+	}
+	out := []pathVariant{
+		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
+		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"}, {p + ";x", "trailing path parameter"},
+		{head + flipped, "different case"},
+	}
+	if last != "" {
+		out = append(out, pathVariant{fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character"})
+	}
+	return out
+}
+
+// bypass reports the spellings that pass by a DENY of paths, or by an exception that an ALLOW makes.
+func (l *linter) checkPathBypass(p *policy, t dnf.Constraint) {
+	list, field := t.Values, t.Field
+	if p.isAllow() {
+		list, field = t.NotValues, t.NotField
+	}
+	if len(list) == 0 || !p.isAllow() && !p.isDeny() || t.Name != "paths" {
+		return
+	}
+	// A DENY is passed by what it does not match, an exception by what the ALLOW as a whole matches.
+	if !p.isAllow() {
+		t.NotValues = nil
+	}
+	matcher, err := dnf.Compile([]dnf.Constraint{t}, p.Namespace, l.target())
+	if err != nil {
+		return // reported as invalid
+	}
+	var examples []string
+	seen := map[string]bool{}
+	for _, v := range list {
+		literal := strings.NewReplacer("{*}", "x", "{**}", "x", "*", "x").Replace(strings.TrimSuffix(v, "*"))
+		if !strings.HasPrefix(literal, "/") || literal == "/" {
+			continue
+		}
+		if strings.HasPrefix(v, "*") {
+			literal = "/" + literal
+		}
+		r, err := newPathRequest(literal, l.pathOptions)
+		if err != nil || matcher.Match(r) == p.isAllow() || p.isAllow() && l.anyRuleMatches(p, r) {
+			continue // reported otherwise, or no secret
+		}
+		for _, s := range pathVariants(literal) {
+			r, err := newPathRequest(s.path, l.pathOptions)
+			if err != nil || matcher.Match(r) != p.isAllow() || seen[s.description] {
+				continue
+			}
+			seen[s.description] = true
+			examples = append(examples, fmt.Sprintf("%s (%s)", s.path, s.description))
+		}
+	}
+	if len(examples) == 0 {
+		return
+	}
+	severity := l.severity["path-bypass"]
+	fix := "use an ALLOW policy for the intended paths instead, so that every other form of a path is denied"
+	if p.isAllow() {
+		fix = "list the allowed paths instead of using notPaths"
+	}
+	if !l.pathOptions.UnescapeSlashes {
+		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
+			"the backend parses paths strictly"
+	} else {
+		severity = Info // what is left depends on the server
+	}
+	text := "these paths bypass the DENY rule, but a backend may treat them as the denied path: "
+	if p.isAllow() {
+		text = "these paths do not match notPaths and are allowed, but a backend may treat them as the excluded path: "
+	}
+	if severity != "" {
+		l.reportWithSeverity(severity, p, "path-bypass", field, text+strings.Join(examples, ", "), fix)
+	}
+}
+
+// open tells whether some rule of an ALLOW policy lets everybody send a request.
+func (l *linter) anyRuleMatches(p *policy, r *authz.Request) bool {
+	return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
+		m, err := a.Matcher(l.target())
+		return err == nil && m.Match(r)
+	})
+}
+
+var errNoPath = errors.New("no path")
+
+func newPathRequest(path string, mode pathnorm.Options) (*authz.Request, error) {
+	if path == "" {
+		return nil, errNoPath
+	}
+	return (&query.Query{Method: "GET", Path: path}).Request(mode)
+}
+
+// token of RFC 9110, section 5.6.2.
+var headerNamePattern = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
+
+func (l *linter) checkHeaderName(p *policy, t dnf.Constraint) {
+	named, ok := strings.CutPrefix(t.Name, "request.headers[")
+	if !ok {
+		return
+	}
+	header := strings.TrimSuffix(named, "]")
+	at := strings.TrimSuffix(strings.TrimSuffix(t.Field, ".values"), ".notValues") + ".key"
+	fields := map[string]string{":method": "methods", ":path": "paths", ":authority": "hosts", "host": "hosts"}
+	switch lower := strings.ToLower(header); {
+	case fields[lower] != "":
+		reason := map[string]string{
+			":method": "this is a pseudo-header", ":path": "this is a pseudo-header, and its value includes the query string",
+			":authority": "this is a pseudo-header, and it is matched case-sensitively", "host": "header values are matched " +
+				"case-sensitively, but hostnames are case-insensitive",
+		}[lower]
+		l.report(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, reason), "use to.operation."+fields[lower])
+	case !headerNamePattern.MatchString(header):
+		l.report(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.consequence()), "use only the name, as in "+
+			"request.headers[x-name]")
+	}
+}

@@ -1,0 +1,182 @@
+package lint
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// tokens looks at policies and RequestAuthentications beside each other.
+func (l *linter) checkTokens() {
+	authenticated, demanded := l.matchAuthentications()
+	for _, p := range l.policies {
+		tests := l.constraints(p)
+		i := slices.IndexFunc(tests, isTokenConstraint)
+		if i < 0 || authenticated[p] {
+			continue
+		}
+		t := tests[i]
+		field := t.Field
+		if len(t.Values) == 0 {
+			field = t.NotField
+		}
+		effect := "no request has a verified token and the rule never matches"
+		if len(t.Values) == 0 {
+			effect = "the rule treats every request as having no token"
+		}
+		fix := "add a RequestAuthentication with the same targetRefs"
+		if n := len(l.set.Authentications); n > 0 {
+			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, "+
+				"but only for other targets", n)
+		}
+		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
+			"result, %s", t.Name, effect)
+		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial { // they may live elsewhere, as the rest of the mesh does
+			l.reportWithSeverity(Info, p, "jwt-without-authentication", field, "The input may be incomplete: "+text, fix)
+		} else {
+			l.report(p, "jwt-without-authentication", field, text, fix)
+		}
+	}
+	existing := l.targetNamesByKind()
+	for i := range l.set.Authentications {
+		if ra := &l.set.Authentications[i]; !l.checkAuthenticationValidity(ra) && !l.checkAuthenticationTarget(ra, existing) && !l.checkAuthenticationEnforced(ra) && !demanded[ra] {
+			l.reportOptionalToken(ra)
+		}
+	}
+}
+
+// forNothing reports a RequestAuthentication whose target is not there.
+func (l *linter) checkAuthenticationTarget(ra *manifest.RequestAuthentication, existing map[string][]string) bool {
+	for i, o := range manifest.TargetRefsIn(ra.Namespace, ra.Spec) {
+		field := fmt.Sprintf("spec.targetRefs[%d].name", i)
+		if !ra.HasField(field) {
+			field = "spec.targetRef.name"
+		}
+		if text, hint := l.describeMissingTarget("RequestAuthentication", ra.Name, o, existing[o.Kind]); text != "" {
+			l.reportAuthentication(ra, "target-missing", field, text, hint)
+			return true
+		}
+	}
+	return false
+}
+
+// unenforced reports a RequestAuthentication at which no proxy looks, for the reasons that a policy in its place would have.
+func (l *linter) checkAuthenticationEnforced(ra *manifest.RequestAuthentication) bool {
+	as := istio.Policy{Namespace: ra.Namespace, Name: ra.Name, Spec: &securityv1beta1.AuthorizationPolicy{
+		Selector: ra.Spec.GetSelector(), TargetRefs: ra.Spec.GetTargetRefs(), TargetRef: ra.Spec.GetTargetRef(), Rules: []*securityv1beta1.Rule{{}},
+	}}
+	if l.set.LacksNamespace("RequestAuthentication", ra.Name) {
+		return false // it may be applied to any namespace
+	}
+	e := l.enforcementOf(&as)
+	labels := as.Spec.GetSelector().GetMatchLabels()
+	if l.isZtunnelOnly(&as, &e) {
+		l.reportAuthentication(ra, "l7-at-ztunnel", "spec.selector", "tokens are not verified: the selected pods are in ambient "+
+			"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
+			"target the Service or its waypoint in targetRefs")
+		return true
+	}
+	for _, t := range e.Traps {
+		switch t.ID {
+		case "selects-nothing", "target-without-waypoint", "waypoint-missing":
+			if l.set.Mesh.Partial || l.set.LacksNamespace("Workload", "") || len(labels) > 0 && (l.set.IsGateway(ra.Namespace, labels) || l.set.SelectsGateway(ra.Namespace, labels)) {
+				continue // what it lacks may live elsewhere
+			}
+		case "selects-waypoint", "waypoint-for", "gatewayclass-outside-root", "gatewayclass-name":
+		default:
+			continue
+		}
+		l.reportAuthentication(ra, t.ID, strings.TrimSuffix("spec."+t.Field, "."), t.Text, t.Fix)
+		return true
+	}
+	return false
+}
+
+// refused reports a RequestAuthentication that istiod would not take.
+func (l *linter) checkAuthenticationValidity(ra *manifest.RequestAuthentication) bool {
+	_, err := istio.Authenticate([]istio.RequestAuthentication{ra.RequestAuthentication}, l.target())
+	if err == nil {
+		return false
+	}
+	for text := range strings.SplitSeq(err.Error(), "\n") {
+		text = strings.TrimPrefix(text, "RequestAuthentication "+ra.Namespace+"/"+ra.Name+": ")
+		field, _, _ := strings.Cut(text, ": ")
+		l.reportAuthentication(ra, "invalid", "spec."+field, text, "istiod rejects this resource; correct the field")
+	}
+	return true
+}
+
+// ofToken tells whether a test asks for something that only a token has.
+func isTokenConstraint(t dnf.Constraint) bool {
+	return t.Dimension.Kind == dnf.Token || t.Dimension.Kind == dnf.Claim
+}
+
+// authenticated are the policies about tokens for which some RequestAuthentication reads them, and the RequestAuthentications whose tokens a policy asks for.
+func (l *linter) matchAuthentications() (policies map[*policy]bool, demanded map[*manifest.RequestAuthentication]bool) {
+	policies, demanded = map[*policy]bool{}, map[*manifest.RequestAuthentication]bool{}
+	var tokenPolicies, anywhere []*policy
+	byNamespace := map[string][]*policy{} // the others, by their namespace
+	link := func(p *policy, ra *manifest.RequestAuthentication) {
+		policies[p], demanded[ra] = true, demanded[ra] || !p.dryRun
+	}
+	for _, p := range l.policies {
+		if !slices.ContainsFunc(l.constraints(p), isTokenConstraint) {
+			continue
+		}
+		if tokenPolicies = append(tokenPolicies, p); l.mayCrossNamespaces("AuthorizationPolicy", p.Namespace, p.Name, p.targetRefs) {
+			anywhere = append(anywhere, p)
+		} else {
+			byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
+		}
+		for i := range p.targets {
+			for _, ra := range l.set.AuthenticationsFor(&p.targets[i]) {
+				link(p, ra)
+			}
+		}
+	}
+	for i := range l.set.Authentications { // the few for which that was not enough
+		ra := &l.set.Authentications[i]
+		others := tokenPolicies
+		if !l.mayCrossNamespaces("RequestAuthentication", ra.Namespace, ra.Name, manifest.TargetRefsIn(ra.Namespace, ra.Spec)) {
+			others = slices.Concat(byNamespace[ra.Namespace], anywhere)
+		}
+		for _, p := range others {
+			if policies[p] && demanded[ra] {
+				continue
+			}
+			mine, theirs := p.Namespace, ra.Namespace
+			switch { // what names no namespace may be applied to that of the other one
+			case l.set.LacksNamespace("AuthorizationPolicy", p.Name):
+				mine = theirs
+			case l.set.LacksNamespace("RequestAuthentication", ra.Name):
+				theirs = mine
+			}
+			if proxypath.MayOverlap(l.set, mine, p.Spec, theirs, ra.Spec) {
+				link(p, ra)
+			}
+		}
+	}
+	return policies, demanded
+}
+
+// reachesOut tells whether an object may hold for what is in another namespace than its own.
+func (l *linter) mayCrossNamespaces(kind, namespace, name string, refs []istio.Object) bool {
+	return namespace == l.set.RootNamespace() || l.set.LacksNamespace(kind, name) || slices.ContainsFunc(refs, func(o istio.Object) bool { return o.Kind == "Gateway" })
+}
+
+// notDemanded reports a RequestAuthentication whose tokens nobody asks for.
+func (l *linter) reportOptionalToken(ra *manifest.RequestAuthentication) {
+	rules := ra.Spec.GetJwtRules()
+	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool { return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED }) {
+		l.reportAuthentication(ra, "jwt-optional", "spec.jwtRules", "requests with an invalid token are rejected, but requests "+
+			"without a token are allowed because no policy in the input requires one",
+			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)
+	}
+}

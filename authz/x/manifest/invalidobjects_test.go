@@ -1,0 +1,29 @@
+package manifest
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// Only who asks for it gets a Set that lacks something on which verdicts may rest.
+func TestSkippingRequiresRepositoryOption(t *testing.T) {
+	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: shop}\nspec: {}\n"
+	for name, text := range map[string]string{
+		"a variable":               strings.Replace(policy, "shop", `"${NAMESPACE}"`, 1),
+		"a Helm template":          "{{- if .Values.deny }}\n" + policy + "{{- end }}\n",
+		"a Service with a mistake": "apiVersion: v1\nkind: Service\nmetadata: {name: b}\nspec: {typo: 1}\n",
+	} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, "b.yaml"), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
+			t.Errorf("%s: %v", name, err)
+		}
+		if set, err := Load([]string{dir}, Options{Repository: true}); err != nil || len(set.Skipped) != 1 {
+			t.Errorf("%s, in a repository: %v", name, err)
+		}
+	}
+}

@@ -1,0 +1,51 @@
+package manifest
+
+import (
+	"reflect"
+	"testing"
+)
+
+// What the quick way takes, it reads as the careful one does.
+var fastPathCases = map[string]bool{
+	"a: 1\n---\nb: [x, y]\n":                        true,
+	"# first\n---\n---\n\n# none\n---\na: 1\n---\n": true,
+	"---\r\na: |\r\n  text\r\n---\r\nb: 2\r\n":      true,
+	"a:\n# why\n- b: 1\n# end\n---\nc:\n- d\n":      true,
+	"a: &x 1\n---\nb: *x\n":                         false,
+	"a: 1\n...\nb: 2\n":                             false,
+	"a: 1\n%YAML 1.1\n---\nb: 2\n":                  false,
+	"a: 1\rb: 2\n---\nc: 3\n":                       false,
+	"a: 1\n--- {b: 2}\n":                            false,
+	"a: \"x\n---\ny\"\n":                            false,
+	"a: 1\na: 2\n---\nb: 1\n":                       false,
+	"a: 1\n---\n! \n":                               false,
+	"a: 1\n---\nnull\n":                             false,
+}
+
+func TestFastAndSlowYAMLParsingAgree(t *testing.T) {
+	for text, quick := range fastPathCases {
+		if got := checkParsersAgree(t, text); got != quick {
+			t.Errorf("%q is read with one decoder: %v", text, got)
+		}
+	}
+}
+
+func FuzzStream(f *testing.F) {
+	for text := range fastPathCases {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) { checkParsersAgree(t, text) })
+}
+
+func checkParsersAgree(t *testing.T, text string) (quick bool) {
+	t.Helper()
+	got := parseStreamFast("f", []byte(text))
+	if got == nil {
+		return false
+	}
+	want, errs := parseEachDocument("f", []byte(text))
+	if len(errs) > 0 || !reflect.DeepEqual(got, want) {
+		t.Errorf("%q together is\n%+v\nand one by one\n%+v, %v", text, got, want, errs)
+	}
+	return true
+}

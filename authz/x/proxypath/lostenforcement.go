@@ -1,0 +1,92 @@
+package proxypath
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// Loss is a policy that is enforced for an object in one state of a mesh, and that nobody enforces for it in the next.
+type EnforcementLoss struct {
+	// Policy is an AuthorizationPolicy or a RequestAuthentication.
+	Policy istio.Object
+	// For is the Service or ServiceEntry whose requests it no longer sees; the zero value if nobody enforces it for anything.
+	Target istio.Object
+}
+
+// String is such as "AuthorizationPolicy shop/read for Service shop/cart".
+func (l EnforcementLoss) String() string {
+	text := l.Policy.String()
+	if l.Target.Name != "" {
+		text += " for " + l.Target.String()
+	}
+	return text
+}
+
+// Lost compares two states of a mesh: which policies does a change of labels, Gateways or policies leave without anybody who enforces them? Both have to
+// be read in full as far as the change goes. What nobody enforced before is not lost.
+func LostEnforcement(before, after *manifest.Set) ([]EnforcementLoss, error) {
+	var out []EnforcementLoss
+	reported := map[istio.Object]bool{}
+	for _, s := range before.Mesh.Services {
+		if after.Service(s.Object) == nil {
+			continue // nobody can ask for it
+		}
+		enforcedBefore, err := enforcedPolicies(before, s.Object)
+		if err != nil {
+			return nil, err
+		}
+		enforcedAfter, err := enforcedPolicies(after, s.Object)
+		if err != nil {
+			return nil, err
+		}
+		for _, p := range enforcedBefore {
+			if !slices.Contains(enforcedAfter, p) {
+				out = append(out, EnforcementLoss{p, s.Object})
+				reported[p] = true
+			}
+		}
+	}
+	// What holds for workloads by their own address, too, is known by the Gateways.
+	then, now := before.Mesh, after.Mesh
+	then.Policies, now.Policies = before.IstioPolicies(), after.IstioPolicies()
+	enforcedThen, enforcedNow := then.Enforcements(), now.Enforcements()
+	for i := range before.Policies {
+		p := &before.Policies[i]
+		o := istio.Object{Kind: "AuthorizationPolicy", Namespace: p.Namespace, Name: p.Name}
+		next := after.Policy(p.Namespace, p.Name)
+		if !reported[o] && next != nil && len(enforcedThen(&p.Policy).By) > 0 && len(enforcedNow(&next.Policy).By) == 0 {
+			out = append(out, EnforcementLoss{Policy: o})
+		}
+	}
+	return out, nil
+}
+
+// enforcedFor lists the policies that some proxy on the way to a Service enforces.
+func enforcedPolicies(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
+	plan, err := Find(set, Options{TargetOptions: manifest.TargetOptions{For: manifest.ObjectName(o)}, SkipNameCheck: true})
+	if err != nil {
+		return nil, fmt.Errorf("cannot determine which proxies enforce policies for %s: %w", o, err)
+	}
+	add := func(kind, namespace, name string) {
+		if p := (istio.Object{Kind: kind, Namespace: namespace, Name: name}); !slices.Contains(out, p) {
+			out = append(out, p)
+		}
+	}
+	for _, w := range plan.Paths {
+		for i := range w.Proxies {
+			t := &w.Proxies[i].Target
+			for _, p := range set.PoliciesFor(&t.Target) {
+				if t.IsTargetedBy(p.Namespace, p.Spec) {
+					add("AuthorizationPolicy", p.Namespace, p.Name)
+				}
+			}
+			for _, a := range set.AuthenticationsFor(t) {
+				add("RequestAuthentication", a.Namespace, a.Name)
+			}
+		}
+	}
+	return out, nil
+}

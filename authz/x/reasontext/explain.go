@@ -1,0 +1,156 @@
+package reasontext
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// Sentence says in one line why a set of policies decided as it did: the policy and rule, the attribute, what the request had and
+// what the rule says.
+//
+//	DENY policy shop/no-admin rules[0] matched: path is "/admin/x", which matches "/admin*"
+//	no ALLOW policy matched (2 rules): closest is shop/read rules[1]: method is "POST", expected "GET"
+//
+// It is meant for logs, so it has no line breaks, values are cut short, and those of headers that carry credentials are left out.
+func Explain(w authz.Why) string {
+	action := w.Decision.Action.String()
+	p := &w.Policy
+	switch {
+	case p.Matched && p.Reasons != nil:
+		return fmt.Sprintf("%s policy %s matched: %s", action, explainedRuleName(p), describeMatch(p.Reasons))
+	case p.Matched && w.Spent == 0:
+		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action, explainedRuleName(p))
+	case p.Matched:
+		return fmt.Sprintf("%s policy %s matches every request", action, explainedRuleName(p))
+	case w.Policies == 0:
+		return fmt.Sprintf("no %s policy matched: no policy has a rule that can match", action)
+	case p.Reasons == nil:
+		return fmt.Sprintf("no %s policy matched (%s)", action, formatRuleCount(w.Policies))
+	case neverMatches(p.Reasons) && !p.Source.IsZero() && p.Action == authz.Allow:
+		// This is the rule that istiod generates for an ALLOW policy without rules.
+		return fmt.Sprintf("no ALLOW policy matched: %s/%s has no rules, so it allows nothing",
+			p.Source.Namespace, p.Source.Name)
+	case neverMatches(p.Reasons):
+		return fmt.Sprintf("no %s policy matched: %s can never match", action, explainedRuleName(p))
+	case w.Policies == 1:
+		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, explainedRuleName(p), describeMismatch(p.Reasons))
+	case w.Looked < w.Policies:
+		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action, formatRuleCount(w.Policies), w.Looked, explainedRuleName(p), describeMismatch(p.Reasons))
+	}
+	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, formatRuleCount(w.Policies), explainedRuleName(p), describeMismatch(p.Reasons))
+}
+
+// neverMatches reports whether the only reason is a negated "any" clause, which
+// no request can satisfy.
+func neverMatches(reasons []authz.Reason) bool {
+	return len(reasons) == 1 && reasons[0].Attribute == "any"
+}
+
+// Rule names a rule as people write it, shop/read rules[0], out of the name that istiod gave it. Another name is left as it is.
+func RuleName(name string, s authz.Source) string {
+	if s.IsZero() {
+		return name
+	}
+	return fmt.Sprintf("%s/%s rules[%d]", s.Namespace, s.Name, s.Rule)
+}
+
+func explainedRuleName(p *authz.PolicyExplanation) string {
+	if p.Policy == "" { // see authz.CompileOrdered
+		return "(unnamed)"
+	}
+	return RuleName(p.Policy, p.Source)
+}
+
+func formatRuleCount(n int) string {
+	if n == 1 {
+		return "1 rule"
+	}
+	return fmt.Sprintf("%d rules", n)
+}
+
+// matched says what made a policy match.
+func describeMatch(reasons []authz.Reason) string {
+	parts := make([]string, 0, len(reasons))
+	for i := range reasons {
+		r := &reasons[i]
+		name, got, wanted := reasonParts(r)
+		switch {
+		case got == UnknownValue:
+			parts = append(parts, name+" is "+got+" and could be "+wanted)
+		case got == wanted:
+			parts = append(parts, name+" is "+got)
+		case strings.HasPrefix(wanted, "not "):
+			parts = append(parts, name+" is "+got+", which is "+wanted)
+		default:
+			parts = append(parts, name+" is "+got+", which matches "+wanted)
+		}
+	}
+	return joinReasons(parts)
+}
+
+// missed says what kept a policy from matching. Of a choice it says what takes least.
+func describeMismatch(reasons []authz.Reason) string {
+	var parts []string
+	for i := range reasons {
+		r := &reasons[i]
+		if r.AnyOf != nil {
+			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
+			parts = append(parts, describeMismatch(least)+" (the rule's other from and to entries did not match either)")
+			continue
+		}
+		name, got, wanted := reasonParts(r)
+		parts = append(parts, name+" is "+got+", expected "+wanted)
+	}
+	return joinReasons(parts)
+}
+
+// most is how many reasons a line has.
+const maxReasons = 4
+
+func joinReasons(parts []string) string {
+	if more := len(parts) - maxReasons; more > 0 {
+		parts = append(parts[:maxReasons:maxReasons], fmt.Sprintf("and %d more", more))
+	}
+	return strings.Join(parts, "; ")
+}
+
+// values are the three parts of a reason in plain words.
+func reasonParts(r *authz.Reason) (name, got, wanted string) {
+	name = AttributeName(r.Attribute)
+	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && isSensitiveHeader(header) {
+		if r.Got == "absent" {
+			return name, "missing", "a specific value (redacted)"
+		}
+		return name, "(redacted)", "a different value"
+	}
+	return name, truncateValue(FormatActual(r.Attribute, r.Got)), truncateValue(FormatExpected(r.Attribute, r.Wanted))
+}
+
+// secret tells whether a header is one that is kept out of logs: what it holds, or what a policy wants it to hold, lets people in.
+func isSensitiveHeader(header string) bool {
+	header = strings.ToLower(header)
+	for _, part := range []string{"authorization", "cookie", "token", "secret", "password", "passwd", "credential", "api-key", "apikey", "session", "signature"} {
+		if strings.Contains(header, part) {
+			return true
+		}
+	}
+	return false
+}
+
+// longest is where a value is cut: paths and identities are shorter, as a rule.
+const maxValueLen = 160
+
+func truncateValue(s string) string {
+	if len(s) <= maxValueLen {
+		return s
+	}
+	end := maxValueLen
+	for end > 0 && !utf8.RuneStart(s[end]) {
+		end--
+	}
+	return s[:end] + "…"
+}

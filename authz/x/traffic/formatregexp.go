@@ -1,0 +1,61 @@
+package traffic
+
+import (
+	"regexp"
+	"strings"
+)
+
+// Some operators write spaces, as a date or the subject of a certificate does, and people put no quotes around them. Such a line is taken apart by what its
+// other fields look like.
+
+const anyTextExpr = `.*?`
+
+// wordy are the operators whose values may have spaces.
+var spacedOperatorPattern = regexp.MustCompile(`TIME$|TIME_LOCAL$|_V_START$|_V_END$|SUBJECT|ISSUER|REASON|METADATA|FILTER_STATE|CEL$|^REQ$|^RESP$|HEADER$|TRAILER$|ENVIRONMENT|BODY|QUERY_PARAM`)
+
+// formOf is a regular expression for the values of an operator.
+func fieldExpr(field logField, name string) string {
+	switch field {
+	case fieldMethod:
+		return `[A-Za-z][A-Za-z_-]*|-`
+	case fieldPath:
+		return `/\S*|\*|-`
+	case fieldHost, fieldSNI:
+		return `[][A-Za-z0-9._:-]*`
+	case fieldIdentity:
+		return `\S*/\S*|-|`
+	case fieldStatus, fieldPort:
+		return `\d+|-`
+	case fieldProtocol:
+		return `HTTP/[0-9.]+|-`
+	case fieldDirectRemoteAddr, fieldRemoteAddr, fieldLocalAddr, fieldCluster, fieldDetails:
+	case fieldUserAgent, fieldOther:
+		if spacedOperatorPattern.MatchString(name) {
+			return anyTextExpr
+		}
+	}
+	return `\S*?`
+}
+
+func (f *Format) compilePattern(forms []string) (*regexp.Regexp, error) {
+	var b strings.Builder
+	b.WriteString(`^(?:.*? )??`)
+	for i, form := range forms {
+		if i == f.freeTextIndex {
+			form = `.*` // as much as it can, so that a client's header cannot pass for the fields after it
+		}
+		b.WriteString(regexp.QuoteMeta(f.literals[i]) + "(" + form + ")")
+	}
+	return regexp.Compile(b.String() + regexp.QuoteMeta(f.literals[len(forms)]) + "$")
+}
+
+func (f *Format) parseByPattern(line string, e *Entry) bool {
+	values := f.pattern.FindStringSubmatch(line)
+	if values == nil {
+		return false
+	}
+	for i, value := range values[1:] {
+		f.setField(e, i, value)
+	}
+	return e.finalize()
+}

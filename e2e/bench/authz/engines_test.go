@@ -1,0 +1,38 @@
+package authzbench
+
+import "testing"
+
+// A comparison says nothing unless all engines answer the same.
+func TestEnginesAgree(t *testing.T) {
+	for name, make := range Engines {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for _, n := range []int{1, 300} {
+				engine, err := make(Rules(n))
+				if err != nil {
+					t.Fatal(err)
+				}
+				for r, want := range ExpectedDecisions(n) {
+					if got, err := engine.Decide(r); err != nil || got != want {
+						t.Errorf("%d policies, %+v: allowed %v, %v; want %v", n, r, got, err, want)
+					}
+				}
+			}
+		})
+	}
+}
+
+// The policy that allows Match is the last that Envoy tries.
+func TestMatchingPolicyIsLast(t *testing.T) {
+	o, err := newAuthzEngine(Rules(300))
+	if err != nil {
+		t.Fatal(err)
+	}
+	engine := o.(*authzEngine)
+	if allowed, _ := engine.Decide(MatchingRequest); !allowed {
+		t.Fatal("denied")
+	}
+	if x := engine.set.Explain(&engine.request); !x.Policies[len(x.Policies)-1].Matched {
+		t.Error("another policy matched")
+	}
+}

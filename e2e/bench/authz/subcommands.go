@@ -1,0 +1,198 @@
+package authzbench
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
+)
+
+// Folders are the sizes of the folders that waypoint authz is run with: the second is ten times the first, so that growth with the square would show.
+var DirSizes = []int{2_000, 20_000}
+
+// Verb is a verb of waypoint authz with what it may take.
+type Subcommand struct {
+	Name string
+	// Args are those after the verb, where DIR is the folder, NEW one with one policy changed, CASES a table of cases, and LOG an access log.
+	Args []string
+	// Most is the time for each of Folders.
+	TimeLimits [2]time.Duration
+	// Exit is the code that it has to end with: then it has found what there is.
+	ExitCode int
+}
+
+// lintMemory is what lint may take of the largest folder.
+const lintMemoryLimit = 500e6
+
+// Verbs are those that read big folders.
+var Subcommands = []Subcommand{
+	{"check", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
+	{"explain", []string{"DIR", "--for", dirService, "--source", dirClient, "--path", "/cart"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
+	{"test", []string{"-f", "DIR", "CASES"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
+	{"lint", []string{"DIR"}, [2]time.Duration{3 * time.Second, 30 * time.Second}, 1},
+	{"diff", []string{"DIR", "NEW"}, [2]time.Duration{2 * time.Second, 8 * time.Second}, 1},
+	{"suggest", []string{"LOG"}, [2]time.Duration{time.Second, 6 * time.Second}, 0},
+}
+
+const (
+	dirService   = "Service/team-0000/cart"
+	dirClient    = "cluster.local/ns/team-0000/sa/users"
+	dirTestCases = `defaults: {for: ` + dirService + `}
+cases:
+- {name: users read the cart, from: ` + dirClient + `, to: GET /cart, expect: allow, by: team-0000/cart-0}
+- {name: nobody else does, from: nobody, to: GET /cart, expect: deny}
+`
+)
+
+// Run is what one run of a verb took.
+type CommandUsage struct {
+	Wall, CPU  time.Duration // CPU is of all processors together
+	PeakMemory int64         // bytes, the most that were resident
+}
+
+// MeasureFolder runs each verb with a folder of n policies some times.
+func MeasureSubcommands(ctx context.Context, waypoint string, n, rounds int) (runs map[string][]CommandUsage, err error) {
+	dir, err := os.MkdirTemp("", "bench-authz-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	placeholders := strings.NewReplacer("DIR", filepath.Join(dir, "old"), "NEW", filepath.Join(dir, "new"), "CASES", filepath.Join(dir, "cases.yaml"), "LOG", filepath.Join(dir, "access.log"))
+	if err := errors.Join(
+		meshgen.Write(filepath.Join(dir, "old"), meshgen.Options{PolicyCount: n, Varied: true}),
+		meshgen.Write(filepath.Join(dir, "new"), meshgen.Options{PolicyCount: n, Varied: true, Changed: true}),
+		os.WriteFile(filepath.Join(dir, "old", "large.yaml"), []byte(largeManifests(n)), 0o600),
+		os.WriteFile(filepath.Join(dir, "new", "large.yaml"), []byte(largeManifests(n)), 0o600),
+		os.WriteFile(filepath.Join(dir, "cases.yaml"), []byte(dirTestCases), 0o600),
+		os.WriteFile(filepath.Join(dir, "access.log"), []byte(generateAccessLog(5*n)), 0o600),
+	); err != nil {
+		return nil, err
+	}
+	runs = map[string][]CommandUsage{}
+	for range rounds {
+		for _, v := range Subcommands {
+			args := []string{"authz", v.Name}
+			for _, a := range v.Args {
+				args = append(args, placeholders.Replace(a))
+			}
+			run, err := v.run(ctx, waypoint, args)
+			if err != nil {
+				return nil, err
+			}
+			fmt.Fprintf(os.Stderr, "waypoint authz %s, %d policies: %v, %v of processor time, %d MB\n", v.Name, n, run.Wall, run.CPU, run.PeakMemory/1e6)
+			runs[v.Name] = append(runs[v.Name], run)
+		}
+	}
+	return runs, nil
+}
+
+// large is what else grows with a mesh: an object of many keys, a list of many paths, and a Service for which there are many rules.
+func largeManifests(n int) string {
+	var b strings.Builder
+	b.WriteString("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: settings, namespace: large}\ndata:\n")
+	for i := range 5 * n {
+		fmt.Fprintf(&b, "  key-%d: value\n", i)
+	}
+	const policy = "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: %s, namespace: large}\nspec:\n  targetRefs: [{kind: Service, group: \"\", name: %[1]s}]\n  rules:\n"
+	fmt.Fprintf(&b, policy+"  - to:\n    - operation:\n        paths:\n", "paths")
+	for i := range n {
+		fmt.Fprintf(&b, "        - /items/%d/*\n", i)
+	}
+	fmt.Fprintf(&b, policy, "rules")
+	for i := range n / 10 {
+		fmt.Fprintf(&b, "  - from: [{source: {namespaces: [web]}}]\n    to: [{operation: {methods: [GET], paths: [/v1/items/%d]}}]\n", i)
+	}
+	return b.String()
+}
+
+// accessLog has requests of which each is for a path of its own, beside one that is asked for again and again.
+func generateAccessLog(lines int) string {
+	var b strings.Builder
+	for i := range lines {
+		path := "/cart"
+		if i%2 == 0 {
+			path = fmt.Sprintf("/scan/%x/page-%d", i*7919, i)
+		}
+		fmt.Fprintf(&b, `{"method":"GET","path":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|web.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/edge/sa/gateway"}`+"\n", path)
+	}
+	return b.String()
+}
+
+func (v *Subcommand) run(ctx context.Context, waypoint string, args []string) (CommandUsage, error) {
+	cmd := exec.CommandContext(ctx, waypoint, args...) //nolint:gosec // our own binary and arguments
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	start := time.Now()
+	err := cmd.Run()
+	wall := time.Since(start)
+	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
+		return CommandUsage{}, err
+	}
+	if code := cmd.ProcessState.ExitCode(); code != v.ExitCode {
+		return CommandUsage{}, fmt.Errorf("%s: exit code %d, want %d\n%s", strings.Join(args, " "), code, v.ExitCode, out.Bytes()[:min(out.Len(), 2000)])
+	}
+	usage, ok := cmd.ProcessState.SysUsage().(*syscall.Rusage)
+	if !ok {
+		return CommandUsage{}, errors.New("the system does not say what a process took")
+	}
+	return CommandUsage{wall, cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), usage.Maxrss * 1024}, nil
+}
+
+// folderTime is the median of the runs in seconds: the wall-clock time, or the processor time where that is less because others had the processors.
+func (r *Report) subcommandSeconds(n int, subcommand string) (float64, error) {
+	var times []time.Duration
+	for _, run := range r.SubcommandRuns[n][subcommand] {
+		times = append(times, min(run.Wall, run.CPU))
+	}
+	if len(times) == 0 {
+		return 0, fmt.Errorf("waypoint authz %s was not measured with %d policies", subcommand, n)
+	}
+	return median(times).Seconds(), nil
+}
+
+// checkFolders compares with the targets of Verbs.
+func (r *Report) checkSubcommands() ([]Result, error) {
+	var out []Result
+	for _, v := range Subcommands {
+		for i, n := range DirSizes {
+			got, err := r.subcommandSeconds(n, v.Name)
+			if err != nil {
+				return nil, err
+			}
+			t := Target{Description: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, formatPolicyCount(n)), Benchmark: "authz " + v.Name, Unit: "sec/op", Limit: v.TimeLimits[i].Seconds(), LimitLabel: "< " + v.TimeLimits[i].String()}
+			out = append(out, Result{t, got, got <= t.Limit})
+		}
+	}
+	most := 0.0
+	for _, run := range r.SubcommandRuns[DirSizes[1]]["lint"] {
+		most = max(most, float64(run.PeakMemory))
+	}
+	t := Target{Description: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint", Unit: "heap-bytes", Limit: lintMemoryLimit, LimitLabel: "< 500 MB"}
+	return append(out, Result{t, most, most <= t.Limit}), nil
+}
+
+// folderTable shows how time and memory grow.
+func (r *Report) subcommandTable() (string, error) {
+	var b strings.Builder
+	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n", formatPolicyCount(DirSizes[0]), formatPolicyCount(DirSizes[1]))
+	for _, v := range Subcommands {
+		var took [2]float64
+		for i, n := range DirSizes {
+			var err error
+			if took[i], err = r.subcommandSeconds(n, v.Name); err != nil {
+				return "", err
+			}
+		}
+		last := r.SubcommandRuns[DirSizes[1]][v.Name]
+		fmt.Fprintf(&b, "| %s | %s | %s | %s | %s |\n", v.Name, formatSeconds(took[0]), formatSeconds(took[1]), formatRatio(took[1]/took[0]), formatValue(float64(last[len(last)-1].PeakMemory), "B/op"))
+	}
+	return b.String(), nil
+}

@@ -1,0 +1,46 @@
+package load_test
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+)
+
+// More connections than two HBONE connections to the backend have room for, from a client that has never heard of HBONE.
+func TestForwarderTunnelsConnections(t *testing.T) {
+	target, b := startBackend(t)
+	e, err := load.NewForwarder("127.0.0.1:0", target)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer e.Close()
+	const conns = 450
+	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: conns}}
+	defer client.CloseIdleConnections()
+	var all, begun sync.WaitGroup
+	begun.Add(conns)
+	for range conns {
+		all.Go(func() {
+			resp, err := client.Get("http://" + e.Addr() + "/") //nolint:noctx // the server is in this process
+			begun.Done()
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			begun.Wait() // its connection is in use until the body has been read
+			body, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close() // read to its end
+			if err != nil || len(body) != backend.BodyLength {
+				t.Errorf("%d bytes, error %v", len(body), err)
+			}
+		})
+	}
+	all.Wait()
+	if e.Err() != nil || b.Tunnels() != conns || b.Connections() < 3 {
+		t.Errorf("%d tunnels on %d connections, error %v", b.Tunnels(), b.Connections(), e.Err())
+	}
+}

@@ -1,0 +1,191 @@
+package browser
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/chromedp/cdproto/cdp"
+	"github.com/chromedp/cdproto/emulation"
+	"github.com/chromedp/chromedp"
+)
+
+// trouble is a waypoint with 60 services, of which 40 fail alike and one otherwise.
+func failingServicesResponses(t *testing.T) map[string]string {
+	t.Helper()
+	type fields map[string]any
+	at := time.Now()
+	var services, failures []fields
+	for i := range 60 {
+		host := fmt.Sprintf("team%d-api-%02d.default.svc.cluster.local", i%6, i)
+		services = append(services, fields{"host": host, "endpoints": 1, "healthy": 1})
+		if i < 40 {
+			services[i]["endpoints"], services[i]["healthy"] = 0, 0
+			failures = append(failures, fields{
+				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host, "reason": fmt.Sprint("Service ", host, " has no endpoints"), "look_at": "Check the selector of the Service.",
+				"request": "GET /", "source": "spiffe://cluster.local/ns/default/sa/sleep", "last": at, "count": 7,
+			})
+		}
+	}
+	failures = append(failures, fields{"cause": "bad_answer", "service": services[50]["host"], "reason": "invalid HTTP response from pod api-50", "last": at, "count": 3})
+	text := func(v any) string {
+		b, err := json.Marshal(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(b)
+	}
+	return map[string]string{
+		"/services": text(services),
+		"/top": text(fields{
+			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true}, "failures": failures, "causes": fields{"no_endpoints": "the Service has no ready pods"},
+			// One that was refused has no duration, and an older waypoint has null for it.
+			"routes": []fields{{"service": services[59]["host"], "port": 80, "route": "default", "requests": 1, "errors": 0, "denied": 1, "durations": nil}}, "policies": nil,
+		}),
+	}
+}
+
+// Whoever is on call opens the page: each cause is one line, however many services it befalls, and the services begin on the first screen.
+func TestFailuresAreGroupedByCause(t *testing.T) {
+	address := stubAdminResponses(t, startDemo(t), failingServicesResponses(t))
+	ctx, scriptErrors := startBrowser(t)
+	const overflowScript = `document.documentElement.scrollWidth - document.documentElement.clientWidth`
+	for _, c := range []struct {
+		width, height int64
+		scheme        string
+	}{{1280, 800, "light"}, {1280, 800, "dark"}, {390, 844, "light"}, {390, 844, "dark"}} {
+		runActions(ctx, t, chromedp.EmulateViewport(c.width, c.height), emulateColorScheme(c.scheme), chromedp.Navigate(address))
+		waitForText(ctx, t, "#verdict", "41 of 60 services are failing (2 causes)")
+		waitForText(ctx, t, "#problems", "the Service has no ready pods")
+		waitForText(ctx, t, "#services", "team0-api-00")
+		if n := evaluateScript[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
+			t.Errorf("%d causes", n)
+		}
+		if top := evaluateScript[float64](ctx, t, `document.querySelector("#services tr").getBoundingClientRect().top`); c.width > 1000 && top > float64(c.height) {
+			t.Errorf("services begin at %v", top)
+		}
+		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
+			t.Errorf("%d pixels wide, and %d too many", c.width, over)
+		}
+		saveScreenshot(ctx, t, fmt.Sprintf("closed-%d-%s.png", c.width, c.scheme))
+		runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")), chromedp.Click(chromedp.CSS("#services button")))
+		waitForText(ctx, t, "#problems .names", "team3-api-39.default")
+		if over := evaluateScript[int](ctx, t, overflowScript); over > 0 {
+			t.Errorf("%d pixels wide and opened, and %d too many", c.width, over)
+		}
+		saveScreenshot(ctx, t, fmt.Sprintf("open-%d-%s.png", c.width, c.scheme))
+	}
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("scripts failed: %q", list)
+	}
+}
+
+// A part that does not answer, or has less than others, is named, and takes nothing else away.
+func TestUIToleratesMissingAdminData(t *testing.T) {
+	responses := failingServicesResponses(t)
+	responses["/census"], responses["/certs"] = "", `{}`
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))
+	waitForText(ctx, t, "#load-errors", "Failed to load /census?format=json: it is out of order")
+	waitForText(ctx, t, "#verdict", "41 of 60 services are failing")
+	waitForText(ctx, t, "#services", "team0-api-00")
+
+	responses = map[string]string{"/services": `null`, "/top": `{"at":"2026-01-01T00:00:00Z","since":"2026-01-01T00:00:00Z"}`, "/census": `{}`, "/certs": `null`}
+	runActions(ctx, t, chromedp.Navigate(stubAdminResponses(t, startDemo(t), responses)))
+	waitForText(ctx, t, "#verdict", "No failures")
+	waitForText(ctx, t, "#more-services", "No services use this waypoint.")
+}
+
+// While figures change, what somebody has selected stays selected, and the keyboard stays where it is.
+func TestRefreshKeepsSelectionAndFocus(t *testing.T) {
+	d := startDemo(t)
+	ctx, _ := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(d.adminURL))
+	waitForText(ctx, t, "#services", "helloworld.default")
+	name := evaluateScript[string](ctx, t, `(() => {
+		const name = document.querySelector("#services button");
+		name.focus();
+		getSelection().selectAllChildren(name);
+		return name.textContent;
+	})()`)
+	before := readText(ctx, t, "#services")
+	for range 30 {
+		sendRequest(t, "GET", d.trafficURL+"/hello", nil)
+	}
+	for began := time.Now(); readText(ctx, t, "#services") == before; time.Sleep(100 * time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("the figures do not change")
+		}
+	}
+	if now := evaluateScript[string](ctx, t, `getSelection().toString() + " " + document.activeElement.textContent`); now != name+" "+name {
+		t.Errorf("selected, and in focus: %q", now)
+	}
+}
+
+func evaluateScript[T any](ctx context.Context, t *testing.T, script string) T {
+	t.Helper()
+	v, err := chromedp.Run(ctx, chromedp.Evaluate[T](script))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return v
+}
+
+// colours has the page shown to somebody who prefers a light or a dark one.
+func emulateColorScheme(scheme string) chromedp.Action[chromedp.Void] {
+	return chromedp.Func(func(ctx context.Context, t *chromedp.Target) error {
+		_, err := cdp.Call(ctx, t, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}})
+		return err
+	})
+}
+
+// picture writes what the window shows into the folder that PICTURES names, for people.
+func saveScreenshot(ctx context.Context, t *testing.T, name string) {
+	t.Helper()
+	dir := os.Getenv("PICTURES")
+	if dir == "" {
+		return
+	}
+	b, err := chromedp.Run(ctx, chromedp.CaptureScreenshot())
+	if err == nil {
+		err = os.WriteFile(filepath.Join(dir, name), b, 0o644)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// What is wrong with the waypoint itself comes before what fails behind it, with who has to act, and is not counted among the services.
+func TestWaypointProblemsAreShownSeparately(t *testing.T) {
+	const refused = `{"kind":"clients_refused","reason":"clients reject the waypoint's certificate","look_at":"Check the root certificate.","error":"bad certificate","affects":"client 10.0.0.7","serves":"nobody","since":"2026-01-01T00:00:00Z"}`
+	responses := map[string]string{"/top": `{"at":"2026-01-01T00:01:00Z","since":"2026-01-01T00:00:00Z","state":"LIVE","control":{"connected":true},"problems":[` + refused + `]}`}
+	address := stubAdminResponses(t, startDemo(t), responses)
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForText(ctx, t, "#verdict", "No services are failing, but the waypoint has a problem")
+	runActions(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")))
+	for _, text := range []string{"clients reject the waypoint's certificate", "Check the root certificate.", "client 10.0.0.7", "Since "} {
+		waitForText(ctx, t, "#problems", text)
+	}
+	saveScreenshot(ctx, t, "waypoint.png")
+	if list := scriptErrors(); len(list) > 0 {
+		t.Errorf("scripts failed: %q", list)
+	}
+}
+
+// The page shows how many replicas "waypoint dashboard" covers.
+func TestReplicaCoverage(t *testing.T) {
+	address := stubAdminResponses(t, startDemo(t), map[string]string{
+		"/top": `{"state": "LIVE", "replicas": {"covered": 2, "total": 3, "missing": [{"pod": "a", "reason": "starting"}]}}`,
+	})
+	ctx, scriptErrors := startBrowser(t)
+	runActions(ctx, t, chromedp.Navigate(address))
+	waitForText(ctx, t, "#facts", "! 2 of 3 replicas")
+	if errs := scriptErrors(); len(errs) > 0 {
+		t.Errorf("script errors: %q", errs)
+	}
+}

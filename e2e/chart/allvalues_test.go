@@ -1,0 +1,57 @@
+package chart
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"reflect"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/charts"
+)
+
+// testdata/every.yaml has each value of the chart, changed, and what comes of it fits together.
+func TestAllValuesCanBeOverridden(t *testing.T) {
+	values, err := os.ReadFile("testdata/every.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	raw, err := fs.ReadFile(charts.Waypoint(), "values.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var defaults, changed map[string]any
+	if err := yaml.Unmarshal(raw, &defaults); err != nil {
+		t.Fatal(err)
+	}
+	if err := yaml.Unmarshal(values, &changed); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range unchangedPaths("", defaults, changed) {
+		t.Error("not changed in testdata/every.yaml:", path)
+	}
+	_, objects := mustRender(t, string(values))
+	if len(objects.Deployments) != 2 || len(objects.PrometheusRules) != 1 || len(objects.PodMonitors) != 2 || len(objects.NetworkPolicies) != 2 || len(objects.ConfigMaps) != 2 {
+		t.Errorf("got %+v", objects)
+	}
+}
+
+// unchanged names the values that are the same in both.
+func unchangedPaths(path string, defaults, changed any) (paths []string) {
+	d, ok := defaults.(map[string]any)
+	if c, both := changed.(map[string]any); ok && both && len(d) > 0 {
+		for key, value := range d {
+			paths = append(paths, unchangedPaths(fmt.Sprintf("%s/%s", path, key), value, c[key])...)
+		}
+		return paths
+	}
+	if path == "/defaults/proxyMetadata/ISTIO_META_ENABLE_HBONE" {
+		return nil // a waypoint without HBONE is none
+	}
+	if changed == nil || reflect.DeepEqual(defaults, changed) {
+		return []string{path}
+	}
+	return nil
+}

@@ -1,0 +1,44 @@
+package chart
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	podsecurity "k8s.io/pod-security-admission/api"
+	"k8s.io/pod-security-admission/policy"
+)
+
+// testdata/people has sets of values that people use. What comes of each fits together, and passes the standard "restricted" by Kubernetes' own evaluator: a
+// namespace may enforce that. The lab gives all of them to a real API server.
+func TestTypicalValuesMeetRestrictedStandard(t *testing.T) {
+	files, err := filepath.Glob("testdata/people/*.yaml")
+	if err != nil || len(files) < 20 {
+		t.Fatalf("%d sets, %v", len(files), err)
+	}
+	evaluator, err := policy.NewEvaluator(policy.DefaultChecks(), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	restricted := podsecurity.LevelVersion{Level: podsecurity.LevelRestricted, Version: podsecurity.LatestVersion()}
+	for _, file := range append(files, "") {
+		t.Run(filepath.Base(file), func(t *testing.T) {
+			values := ""
+			if file != "" { // else as installed
+				text, err := os.ReadFile(file)
+				if err != nil {
+					t.Fatal(err)
+				}
+				values = string(text)
+			}
+			_, objects := mustRender(t, values)
+			checkConsistency(t, objects)
+			for key, d := range objects.Deployments {
+				result := policy.AggregateCheckResults(evaluator.EvaluatePod(restricted, &d.Spec.Template.ObjectMeta, &d.Spec.Template.Spec))
+				if !result.Allowed {
+					t.Errorf("%s: %s", key, result.ForbiddenDetail())
+				}
+			}
+		})
+	}
+}

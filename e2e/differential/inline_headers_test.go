@@ -1,0 +1,61 @@
+//go:build envoy
+
+package differential
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/oracle"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
+	"github.com/gowaypoint/gowaypoint/e2e/differential/reference"
+)
+
+// others are headers that a client may send and that Envoy does not keep on one line, although one might think so.
+var nonInlineHeaders = strings.Fields("accept-language cookie forwarded from host-x max-forwards proxy-authorization range x-real-ip x-b3-traceid traceparent " +
+	"tracestate baggage access-control-allow-origin grpc-status x-envoy-peer-metadata date server set-cookie location etag vary x-envoy-original-dst-host " +
+	"sec-websocket-key x-amzn-trace-id x-cloud-trace-context x-ot-span-context x-envoy-original-method x-a")
+
+// TestOneLine asks Envoy, header by header, whether it joins two lines into one.
+func TestInlineHeadersMatchEnvoy(t *testing.T) {
+	names := slices.Concat(oracle.InlineHeaders, nonInlineHeaders)
+	var sets []*pair.Set
+	var queries []reference.Query
+	for i, name := range names {
+		comma := &rbacv3.Principal{Identifier: &rbacv3.Principal_Header{Header: &routev3.HeaderMatcher{
+			Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_ContainsMatch{ContainsMatch: ","},
+		}}}
+		sets = append(sets, &pair.Set{Filters: []pair.Filter{{Rules: &rbacv3.RBAC{Policies: map[string]*rbacv3.Policy{
+			"p": {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{comma}},
+		}}}}})
+		lines := []pair.HeaderLine{{Name: name, Value: "1"}, {Name: name, Value: "2"}}
+		queries = append(queries, reference.Query{SetIndex: i, Request: &pair.Request{HTTP: true, Method: "GET", Target: "/", Host: "h", HeaderLines: lines}})
+	}
+	e, ctx := sharedEnvoy(t), context.Background()
+	if err := e.Load(ctx, sets); err != nil {
+		t.Fatal(err)
+	}
+	err := e.RunQueries(ctx, plainConnTo("base"), queries, func(q reference.Query, reply *reference.Reply) {
+		name := names[q.SetIndex]
+		if reason := reply.MalformedReason(); reason != "" {
+			t.Errorf("%s: %s", name, reason)
+			return
+		}
+		outcome, err := reply.Outcome()
+		if err != nil {
+			t.Error(err)
+		}
+		if want := slices.Contains(oracle.InlineHeaders, name); outcome.Allowed != want || authz.OneLine(name) != want {
+			t.Errorf("%s: envoy keeps it on one line: %v; the oracle says %v, authz %v", name, outcome.Allowed, want, authz.OneLine(name))
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,171 @@
+package faults
+
+import (
+	"encoding/json"
+	"maps"
+	"strings"
+	"testing"
+	"time"
+
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func init() {
+	maps.Copy(parties, map[string]party{
+		"istiod": {scenarios: map[string]scenario{
+			"configuration":       runConfigPushScenario,
+			"first configuration": startupScenario(envOptions{}, func(s *testEnv) *faultRelay { return s.istiodRelay }),
+		}},
+		"CA": {envOptions: shortLivedCertOptions, scenarios: map[string]scenario{
+			"certificate":       runCertRenewalScenario,
+			"first certificate": startupScenario(shortLivedCertOptions, func(s *testEnv) *faultRelay { return s.caRelay }),
+		}},
+		"JWKS": {scenarios: map[string]scenario{"first keys": runFirstJWKSFetchScenario}},
+	})
+}
+
+// lasts is how long trouble with istiod and its CA lasts at least: the waypoint has tried again by then, more than once.
+const faultDuration = 2 * time.Second
+
+// keepalive is how long the waypoint takes to see that an istiod does not answer any more: it asks after 30 s and waits for 10.
+const keepaliveDetectionTime = 40 * time.Second
+
+// renewed is when a certificate of shortLived is renewed: after a fifth of its life.
+const certRenewalTime = 4 * time.Second
+
+// shortLived is for a waypoint whose certificates last for seconds. Its keys are of the kind that costs little.
+var shortLivedCertOptions = envOptions{useCA: true, env: []string{
+	"SECRET_TTL=" + (5 * certRenewalTime).String(), "SECRET_GRACE_PERIOD_RATIO=0.8", "ECC_SIGNATURE_ALGORITHM=ECDSA",
+}}
+
+// changes makes trouble with istiod while it has a change to send: a service gets its pod back. Clients of others notice nothing, and the change
+// is in force soon after the trouble.
+//
+// Silence is that of a host that has gone: only keepalives tell.
+func runConfigPushScenario(t *testing.T, _ *testEnv, fault string) outcome {
+	t.Helper()
+	s := startEnv(t, envOptions{pods: []string{"pod", "neighbour"}})
+	without, with := s.endpointResources("pod")
+	_, err := s.control.Push([]*discoveryv3.Resource{without})
+	testutil.NoError(t, err)
+	for began := time.Now(); sendRequest(s.clients, "pod", "/", recoveryTimeout).result != "503"; time.Sleep(20 * time.Millisecond) {
+		if time.Since(began) > recoveryTimeout {
+			t.Fatal("a service without a pod goes on answering")
+		}
+	}
+	applyTimeout := recoveryTimeout
+	switch fault {
+	case faultRefused:
+		testutil.NoError(t, s.istiodRelay.startFault(fault, onConnect))
+		s.control.Put(with)
+	case faultSilence:
+		s.istiodRelay.blackholeConns()
+		_, err = s.control.Push([]*discoveryv3.Resource{with})
+		testutil.NoError(t, err)
+		applyTimeout = keepaliveDetectionTime + recoveryTimeout
+	default:
+		testutil.NoError(t, s.istiodRelay.startFault(fault, onNextData))
+		_, err = s.control.Push([]*discoveryv3.Resource{with})
+		testutil.NoError(t, err)
+	}
+	o := worstOutcome(s.clients, "neighbour", faultDuration)
+	testutil.NoError(t, s.istiodRelay.endFault())
+	testutil.NoError(t, waitForServiceWithin(applyTimeout, s.clients, "pod"))
+	return o
+}
+
+// endpoints returns those of a pod's service: none, and the pod.
+func (s *testEnv) endpointResources(pod string) (without, with *discoveryv3.Resource) {
+	s.t.Helper()
+	for _, o := range s.resources.Endpoints {
+		name, _ := o["cluster_name"].(string)
+		if !strings.Contains(name, "|"+pod+".") {
+			continue
+		}
+		text, err := json.Marshal(o)
+		testutil.NoError(s.t, err)
+		full := &anypb.Any{}
+		testutil.NoError(s.t, protojson.Unmarshal(text, full))
+		none, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
+		testutil.NoError(s.t, err)
+		return &discoveryv3.Resource{Name: name, Resource: none}, &discoveryv3.Resource{Name: name, Resource: full}
+	}
+	s.t.Fatalf("no endpoints of %s", pod)
+	return nil, nil
+}
+
+// certificate makes trouble with the CA while the certificate is to be renewed. Clients that come anew are served with the old one, and see a new one
+// soon after.
+func runCertRenewalScenario(t *testing.T, s *testEnv, fault string) outcome {
+	t.Helper()
+	serial := func() (string, outcome) {
+		c := s.newClient("client", s.address)
+		defer c.Close()
+		o := sendRequest(c, "neighbour", "/", clientTimeout)
+		if c.Certificate() == nil {
+			return "", o
+		}
+		return c.Certificate().SerialNumber.String(), o
+	}
+	when := onNextData
+	if fault == faultRefused || fault == faultSilence {
+		when = onConnect
+	}
+	testutil.NoError(t, s.caRelay.startFault(fault, when))
+	last, all := "", outcome{}
+	for began := time.Now(); time.Since(began) < certRenewalTime+faultDuration/2; time.Sleep(100 * time.Millisecond) {
+		now, o := serial()
+		if o.result != "200" || o.elapsed > all.elapsed {
+			all = o
+		}
+		last = now
+	}
+	testutil.NoError(t, s.caRelay.endFault())
+	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+		if now, o := serial(); now != last && o.result == "200" {
+			return all
+		}
+		if time.Since(began) > certRenewalTime+recoveryTimeout+machineLoad.maxDelaySince(began) {
+			t.Error("no new certificate comes")
+			return all
+		}
+	}
+}
+
+// starts makes trouble with whom a new waypoint waits for. What its client gets is counted from the end of the trouble.
+func startupScenario(o envOptions, selectRelay func(*testEnv) *faultRelay) scenario {
+	return func(t *testing.T, _ *testEnv, fault string) outcome {
+		t.Helper()
+		o := o // for this one
+		var faultEnd time.Time
+		o.pods = []string{"neighbour"}
+		o.beforeStart = func(s *testEnv) {
+			r, when := selectRelay(s), onNextData
+			if fault == faultRefused || fault == faultSilence {
+				when = onConnect
+			}
+			testutil.NoError(t, r.startFault(fault, when))
+			faultEnd = time.Now().Add(faultDuration)
+			time.AfterFunc(faultDuration, func() {
+				if err := r.endFault(); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		fresh := startEnv(t, o)
+		result := sendRequest(fresh.clients, "neighbour", "/", clientTimeout).result
+		return outcome{result, max(time.Since(faultEnd), 0)}
+	}
+}
+
+// firstKeys makes trouble with the server of keys before a waypoint has any.
+func runFirstJWKSFetchScenario(t *testing.T, _ *testEnv, fault string) outcome {
+	t.Helper()
+	fresh := startEnv(t, envOptions{pods: []string{"tokens", "keys"}})
+	return podFaultScenario("keys", "tokens", "/", onNextData)(t, fresh, fault)
+}

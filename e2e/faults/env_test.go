@@ -1,0 +1,266 @@
+package faults
+
+import (
+	"context"
+	"crypto/x509"
+	_ "embed"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"regexp"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	"google.golang.org/grpc"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// configured is what istiod makes of testdata/mesh.yaml.
+//
+//go:embed testdata/mesh.json
+var meshConfigJSON string
+
+// pods are those of testdata/mesh.yaml: the last number of their addresses, their service's too, the port that the waypoint connects to, and what
+// they run.
+var podSpecs = map[string]struct {
+	number, port int
+	run          func(net.Listener) error
+}{
+	"neighbour": {1, ztun.HBONEPort, nil}, "pod": {2, ztun.HBONEPort, nil}, "bare": {3, 80, serveApp}, "session": {4, ztun.HBONEPort, serveEcho},
+	"limited": {5, ztun.HBONEPort, nil}, "asks-grpc": {6, ztun.HBONEPort, nil}, "asks-http": {7, ztun.HBONEPort, nil},
+	"authz-grpc": {8, 9000, serveGRPCAuthz}, "authz-http": {9, 8000, serveHTTPAuthz}, "tokens": {10, ztun.HBONEPort, nil}, "keys": {11, 8000, serveJWKS},
+	"traced-zipkin": {12, ztun.HBONEPort, nil}, "traced-otlp": {13, ztun.HBONEPort, nil}, "logged": {14, ztun.HBONEPort, nil},
+	"zipkin": {15, 9411, serveHTTPCollector}, "otlp": {16, 4317, serveGRPCCollector}, "log-service": {17, 9000, serveGRPCCollector},
+	"log-full": {18, ztun.HBONEPort, nil}, "log-unread": {19, ztun.HBONEPort, nil}, "long": {20, ztun.HBONEPort, nil},
+	"long-bare": {21, 80, serveApp}, "asked-bare": {22, 80, serveApp}, "asked": {23, ztun.HBONEPort, nil},
+}
+
+// ownLine is what tells the waypoint's own log from the access log.
+var processLogLine = regexp.MustCompile(`(?m)^(time=|panic|fatal|goroutine).*$`)
+
+// surroundings are a mesh with one waypoint. Whoever the waypoint speaks to is behind a relay.
+type testEnv struct {
+	t           *testing.T
+	ca          *testmesh.CA
+	address     string // of the waypoint's HBONE port
+	resources   *testmesh.Resources
+	control     *testmesh.ControlPlane
+	proxy       proxyproc.Proxy
+	podRelays   map[string]*faultRelay // by name
+	istiodRelay *faultRelay            // its discovery service
+	caRelay     *faultRelay            // its CA
+	// clients are one node's ztunnel: all who behave share its connection.
+	clients *ztun.Pool
+}
+
+// options are what differs between waypoints.
+type envOptions struct {
+	pods         []string
+	useCA        bool // for its certificate, rather than have it from a file
+	stdout       *os.File
+	env          []string
+	replacements []string       // old and new parts of the configuration, in turn
+	beforeStart  func(*testEnv) // is called when all is there but the waypoint
+}
+
+func startEnv(t *testing.T, o envOptions) *testEnv {
+	t.Helper()
+	ca, err := testmesh.NewCA()
+	testutil.NoError(t, err)
+	network := newNetwork()
+	s := &testEnv{t: t, ca: ca, address: network + ".200:15008", podRelays: map[string]*faultRelay{}}
+	s.resources = &testmesh.Resources{}
+	testutil.NoError(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replacements, "10.62.0.", network+".", "0.0.0.0", network+".200")...).Replace(meshConfigJSON)), s.resources))
+	s.control, err = testmesh.NewControlPlane(s.resources, nil)
+	testutil.NoError(t, err)
+	t.Cleanup(s.control.Close)
+	s.istiodRelay = s.startLocalRelay(tcpDialer(s.control.Address()))
+	s.caRelay = s.startLocalRelay(tcpDialer(startServer(t, ca.Serve)))
+	appAddr := startServer(t, serveApp)
+	for _, name := range o.pods {
+		s.startPod(name, network, appAddr)
+	}
+	if o.beforeStart != nil {
+		o.beforeStart(s)
+	}
+	setup := proxyproc.Setup{RootPEM: ca.RootPEM, ControlPlane: s.control, DiscoveryAddress: s.istiodRelay.addr, Stdout: o.stdout, LogLevel: "info", Env: o.env}
+	if o.useCA {
+		_, port, err := net.SplitHostPort(s.caRelay.addr)
+		testutil.NoError(t, err)
+		setup.CAAddress = "localhost:" + port
+	} else {
+		setup.Identity, err = ca.Issue("default", "waypoint")
+		testutil.NoError(t, err)
+	}
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	defer cancel()
+	began := time.Now()
+	s.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
+	testutil.NoError(t, err)
+	if o.beforeStart == nil {
+		machineLoad.recordStartup(time.Since(began))
+	}
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Logf("the waypoint's log:\n%s", strings.Join(processLogLine.FindAllString(s.proxy.Log(), -1), "\n"))
+		}
+		if err := s.proxy.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	s.clients = s.newClient("client", s.address)
+	t.Cleanup(s.clients.Close)
+	return s
+}
+
+// networks are the surroundings that there have been. Each has addresses of its own, in a range of this process, above those of the benchmark.
+var networkCount atomic.Int32
+
+func newNetwork() string { return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, networkCount.Add(1)) }
+
+func (s *testEnv) startRelay(addr string, to func() (net.Conn, error)) *faultRelay {
+	s.t.Helper()
+	r, err := newRelay(addr, to)
+	testutil.NoError(s.t, err)
+	s.t.Cleanup(r.close)
+	return r
+}
+
+// relayLocal listens on a port that stays free for it while nobody listens there.
+func (s *testEnv) startLocalRelay(to func() (net.Conn, error)) *faultRelay {
+	s.t.Helper()
+	ports, err := portalloc.Ports(1)
+	testutil.NoError(s.t, err)
+	return s.startRelay(fmt.Sprint("127.0.0.1:", ports[0]), to)
+}
+
+// startPod runs a pod behind a relay at its address. usual is the application of those that have none of their own.
+func (s *testEnv) startPod(name, network, appAddr string) {
+	p := podSpecs[name]
+	ip := fmt.Sprint(network, ".", p.number)
+	if p.run != nil {
+		appAddr = startServer(s.t, p.run)
+	}
+	target := appAddr
+	if p.port == ztun.HBONEPort {
+		server := &ztun.Server{IP: ip, Identity: s.issueIdentity("default"), Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", appAddr)
+		}}
+		target = startServer(s.t, server.Serve)
+	}
+	s.podRelays[name] = s.startRelay(netip.AddrPortFrom(netip.MustParseAddr(ip), uint16(p.port)).String(), tcpDialer(target)) //nolint:gosec // a port
+}
+
+func (s *testEnv) issueIdentity(account string) *ztun.Identity {
+	id, err := s.ca.Issue("default", account)
+	testutil.NoError(s.t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(s.ca.RootPEM)
+	return &ztun.Identity{SPIFFE: id.SPIFFE, Certificate: id.Certificate, Roots: roots}
+}
+
+// client returns the ztunnel of a client, which finds the waypoint at an address. It is to be closed.
+func (s *testEnv) newClient(account, address string) *ztun.Pool {
+	return &ztun.Pool{
+		Identity: s.issueIdentity(account), Peer: "spiffe://cluster.local/ns/default/sa/waypoint",
+		Address: func(context.Context) (string, error) { return address, nil },
+		Dial: func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		},
+	}
+}
+
+// vip is the address of a pod's service.
+func serviceVIP(name string) string {
+	port := 80
+	if name == "session" {
+		port = 90
+	}
+	return fmt.Sprintf("10.96.62.%d:%d", podSpecs[name].number, port)
+}
+
+// listen runs a server on a free port until the test ends, and returns its address.
+func startServer(t *testing.T, serve func(net.Listener) error) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	testutil.NoError(t, err)
+	done := make(chan struct{})
+	go func() { defer close(done); _ = serve(l) }() // ends with the listener
+	t.Cleanup(func() { _ = l.Close(); <-done })
+	return l.Addr().String()
+}
+
+// application answers GET / with a few bytes, and GET /long with 64 KiB in chunks, GET /huge with 6 MiB. What is posted it reads before it answers.
+func serveApp(l net.Listener) error {
+	return serveHTTP(l, func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			panic(http.ErrAbortHandler) // the client has gone
+		}
+		switch r.URL.Path {
+		case "/huge":
+			for range 6 {
+				_, _ = io.WriteString(w, strings.Repeat("x", 1<<20-1)+"\n") // a client that has gone gets none of it
+			}
+			return
+		case "/":
+			fmt.Fprintln(w, "hello")
+			return
+		}
+		for range 64 {
+			fmt.Fprint(w, strings.Repeat("x", 1023)+"\n")
+			_ = http.NewResponseController(w).Flush() // an error shows in the next write
+		}
+	})
+}
+
+func serveHTTP(l net.Listener, f http.HandlerFunc) error {
+	server := &http.Server{Handler: f, ReadHeaderTimeout: time.Minute}
+	defer func() { _ = server.Close() }() // its connections
+	return server.Serve(l)
+}
+
+// echo says what it hears.
+func serveEcho(l net.Listener) error {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return err
+		}
+		go func() {
+			defer func() { _ = c.Close() }() // the copy's error tells
+			_, _ = io.Copy(c, c)             // a client that has gone is no news
+		}()
+	}
+}
+
+func serveHTTPAuthz(l net.Listener) error {
+	return serveHTTP(l, func(http.ResponseWriter, *http.Request) {}) // 200: everything is allowed
+}
+
+func serveGRPCAuthz(l net.Listener) error {
+	server := grpc.NewServer()
+	servicev3.RegisterAuthorizationServer(server, allowAllAuthzServer{})
+	return server.Serve(l)
+}
+
+type allowAllAuthzServer struct {
+	servicev3.UnimplementedAuthorizationServer
+}
+
+func (allowAllAuthzServer) Check(context.Context, *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+	return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{}}}, nil
+}

@@ -1,0 +1,82 @@
+package faults
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// Clients take more connections than the waypoint may have files open. Those that are too many are refused; the pod goes on answering its admin port
+// and probes, the log names the limit, and it serves again when clients leave.
+func TestFileDescriptorExhaustion(t *testing.T) {
+	binary, err := proxyproc.WaypointBinary(t.Context(), t.TempDir())
+	testutil.NoError(t, err)
+	limitedBinary := filepath.Join(t.TempDir(), "waypoint")
+	testutil.NoError(t, os.WriteFile(limitedBinary, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
+	network := portalloc.Network(t)
+	proxy := startWaypoint(t, limitedBinary, network, nil)
+
+	var clients []net.Conn
+	closeClients := func() {
+		for _, c := range clients {
+			_ = c.Close()
+		}
+		clients = nil
+	}
+	defer closeClients()
+	for range 300 {
+		c, err := net.DialTimeout("tcp", network+".3:15008", time.Second)
+		if err != nil {
+			break // the queue of those that wait to be accepted is full
+		}
+		clients = append(clients, c)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	defer cancel()
+	admin := proxy.(interface {
+		Admin(ctx context.Context, method, path string) ([]byte, error)
+	})
+	for range 10 {
+		if _, err := admin.Admin(ctx, "GET", "/ready"); err != nil {
+			t.Fatalf("the admin port: %v", err)
+		}
+	}
+	for log := ""; !strings.Contains(log, "out of file descriptors") || !strings.Contains(log, "limit=160"); log = proxy.Log() {
+		if ctx.Err() != nil {
+			t.Fatalf("the log does not name the limit:\n%s", log)
+		}
+		time.Sleep(20 * time.Millisecond)
+	}
+
+	closeClients()
+	var last error
+	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		if last = checkConnStaysOpen(network + ".3:15008"); last == nil {
+			return
+		}
+	}
+	t.Error(last)
+}
+
+// stays tells whether a connection is kept: a client that says nothing is waited for.
+func checkConnStaysOpen(addr string) error {
+	c, err := net.DialTimeout("tcp", addr, time.Second)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }()
+	_ = c.SetReadDeadline(time.Now().Add(200 * time.Millisecond))
+	if _, err := c.Read(make([]byte, 1)); !os.IsTimeout(err) {
+		return fmt.Errorf("a new connection is not kept: %w", err)
+	}
+	return nil
+}

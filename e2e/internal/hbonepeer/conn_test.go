@@ -1,0 +1,170 @@
+package hbonepeer
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+)
+
+// pair is a client and a pod that speak to each other.
+func connectPair(t *testing.T, handler func(*Stream, string)) *Conn {
+	t.Helper()
+	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	served := make(chan *Conn, 1)
+	go func() {
+		defer close(served)
+		nc, err := l.Accept()
+		if err != nil {
+			return // the client says so, too
+		}
+		accept := func(s *Stream, authority string) {
+			if s.Respond(http.StatusOK) == nil {
+				handler(s, authority)
+			}
+		}
+		if c, err := NewServerConn(nc, accept); err == nil {
+			served <- c
+		}
+	}()
+	nc, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := NewClientConn(nc)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := <-served
+	_ = l.Close() // for one connection
+	t.Cleanup(func() {
+		c.Close()
+		server.Close()
+		if err := server.Err(); err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) {
+			t.Log(err)
+		}
+	})
+	return c
+}
+
+func echoHandler(s *Stream, authority string) {
+	if _, err := io.WriteString(s, authority); err != nil {
+		return
+	}
+	_, _ = io.Copy(s, struct{ io.Reader }{s}) // what is missing the client sees
+	_ = s.CloseWrite()
+}
+
+// More than all windows comes back whole, with its end, through many tunnels at once.
+func TestEchoBeyondWindowSize(t *testing.T) {
+	c := connectPair(t, echoHandler)
+	const size, tunnels = 20 << 20, 3
+	failed := make(chan error)
+	for range tunnels {
+		go func() {
+			s, err := c.Connect("10.0.0.1:80")
+			if err != nil {
+				failed <- err
+				return
+			}
+			go func() {
+				_, _ = s.Write(bytes.Repeat([]byte("x"), size))
+				_ = s.CloseWrite()
+			}()
+			got, err := io.ReadAll(s)
+			if err == nil && len(got) != size+len("10.0.0.1:80") {
+				err = errors.New("some is missing")
+			}
+			failed <- err
+		}()
+	}
+	for range tunnels {
+		if err := <-failed; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// What is read of a stream is credited when it is a third of the window, and not before.
+func TestCreditReturnedAfterThirdOfWindow(t *testing.T) {
+	c := receiveWindow{available: StreamWindow}
+	for sent := 0; ; sent += 1000 {
+		c.available -= 1000
+		if n := c.consume(1000); n > 0 {
+			if n < StreamWindow/3 || n > StreamWindow/3+2000 || c.available != StreamWindow {
+				t.Errorf("credit for %d bytes; the window is %d", n, c.available)
+			}
+			return
+		}
+		if sent > StreamWindow {
+			t.Fatal("no credit")
+		}
+	}
+}
+
+// A tunnel that nobody reads uses up its window, and no more; to reset it gives the connection's back.
+func TestResetReleasesUnreadData(t *testing.T) {
+	c := connectPair(t, func(s *Stream, _ string) { _, _ = s.Write(make([]byte, 2*StreamWindow)) })
+	s, err := c.Connect("10.0.0.1:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	window := func(want int64) {
+		t.Helper()
+		for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+			c.mu.Lock()
+			got := c.recvWindow.available
+			c.mu.Unlock()
+			if got == want {
+				return
+			}
+			if time.Now().After(end) {
+				t.Fatalf("the connection's window is %d, want %d", got, want)
+			}
+		}
+	}
+	window(ConnWindow - StreamWindow)
+	s.Reset(http2.ErrCodeCancel)
+	c.mu.Lock()
+	left := c.recvWindow.available + c.recvWindow.consumed
+	c.mu.Unlock()
+	if left != ConnWindow {
+		t.Errorf("%d bytes have not been given back", ConnWindow-left)
+	}
+}
+
+// What has come before a reset is read before it is told, as a proxy does that answers and closes at once.
+func TestReadBeforeReset(t *testing.T) {
+	c := connectPair(t, func(s *Stream, _ string) {
+		_, _ = s.Write([]byte("answer")) // what is missing the client sees
+		s.Reset(http2.ErrCodeNo)
+	})
+	s, err := c.Connect("10.0.0.1:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for end := time.Now().Add(10 * time.Second); ; time.Sleep(time.Millisecond) {
+		c.mu.Lock()
+		streamErr := s.err
+		c.mu.Unlock()
+		if streamErr != nil {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatal("no reset has come")
+		}
+	}
+	got, err := io.ReadAll(s)
+	var reset *ResetError
+	if string(got) != "answer" || !errors.As(err, &reset) || reset.Code != http2.ErrCodeNo {
+		t.Errorf("%q, %v", got, err)
+	}
+}

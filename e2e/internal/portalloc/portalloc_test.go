@@ -1,0 +1,33 @@
+package portalloc
+
+import (
+	"net"
+	"slices"
+	"testing"
+)
+
+// Among 500 ports that the system picks at random, two are all but sure to be the same.
+func TestPortsAreDistinct(t *testing.T) {
+	var all []int
+	for range 100 {
+		ports, err := Ports(5)
+		if err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, ports...)
+	}
+	slices.Sort(all)
+	if distinct := len(slices.Compact(all)); distinct != 500 {
+		t.Errorf("%d different ports of 500", distinct)
+	}
+}
+
+func TestNetworksCanBindSamePort(t *testing.T) {
+	for range 30 {
+		l, err := net.Listen("tcp", Network(t)+".3:15008")
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = l.Close() })
+	}
+}

@@ -1,0 +1,36 @@
+package lab
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"testing"
+)
+
+func TestBuildDirRemovesOnlyLeftovers(t *testing.T) {
+	temp := t.TempDir()
+	leftover := filepath.Join(temp, buildDirPrefix+"1") // of a run that was killed
+	if err := os.MkdirAll(filepath.Join(leftover, "bin"), 0o755); err != nil {
+		t.Fatal(err)
+	}
+	first, err := newBuildDir(temp)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(leftover); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("what was left is still there: %v", err)
+	}
+	second, err := newBuildDir(temp) // while the first one runs
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, f := range []*buildDir{first, second} {
+		if _, err := os.Stat(f.dir); err != nil {
+			t.Error(err)
+		}
+		if err := f.remove(); err != nil {
+			t.Error(err)
+		}
+	}
+}

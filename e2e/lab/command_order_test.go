@@ -1,0 +1,189 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// ordersYAML is a service that may be read, and nothing else.
+const ordersYAML = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: orders, labels: {istio.io/dataplane-mode: ambient}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: orders, namespace: orders}
+spec:
+  selector: {app: orders}
+  ports: [{name: http, port: 80, targetPort: 5000}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: orders, namespace: orders}
+spec:
+  selector: {matchLabels: {app: orders}}
+  template:
+    metadata: {labels: {app: orders}}
+    spec: {containers: [{name: main, image: IMAGE, readinessProbe: {httpGet: {path: /hello, port: 5000}, periodSeconds: 1}}]}
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: client, namespace: orders}
+spec:
+  selector: {matchLabels: {app: client}}
+  template:
+    metadata: {labels: {app: client}}
+    spec: {containers: [{name: main, image: IMAGE, args: [pause]}]}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read, namespace: orders}
+spec:
+  targetRefs: [{kind: Service, group: "", name: orders}]
+  rules: [{to: [{operation: {methods: [GET, POST]}}]}]
+---
+# It names the waypoint, and has to hold wherever the Service goes.
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-post, namespace: orders}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]
+  action: DENY
+  rules: [{to: [{operation: {methods: [POST]}}]}]
+`
+
+// opensNoDoor has a client ask all the time for what two policies forbid, one for the Service and one for its waypoint, while somebody moves the Service's traffic
+// in orders that make no sense. Commands may refuse; no request may get through.
+func (s *scenario) testNoCommandOrderBypassesPolicy(ctx context.Context, t *testing.T) {
+	s.applyForStep(ctx, t, strings.ReplaceAll(ordersYAML, "IMAGE", HelloV1Image))
+	if _, err := s.WaitReady(ctx, "orders", "app=orders", 1, 90*time.Second); err != nil {
+		t.Fatal(err)
+	}
+	clients, err := s.WaitReady(ctx, "orders", "app=client", 1, 90*time.Second)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if out, err := s.Istioctl(ctx, "waypoint", "apply", "-n", "orders", "--enroll-namespace"); err != nil {
+		t.Fatal(out, err)
+	}
+	if out, err := s.Shell(ctx, "kubectl annotate gateway waypoint -n orders sidecar.istio.io/proxyImage="+WaypointImage); err != nil {
+		t.Fatal(out, err)
+	}
+	meshClient, err := s.RoutedClient(ctx, "orders", clients[0].Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer meshClient.Close()
+	vip, err := s.VIP(ctx, "orders", "orders", 80)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, method := range []string{http.MethodPost, http.MethodDelete} {
+		s.waitStatus(t, meshClient.HTTP(vip, false), method, http.StatusForbidden)
+	}
+
+	prober := &denialProber{client: meshClient, vip: vip, resultCounts: map[string]int{}}
+	end := prober.start()
+	defer end()
+	const commonFlags = " --service-account default -n orders --yes"
+	for _, c := range []struct {
+		command   string
+		wantError bool
+	}{
+		{"canary 100%" + commonFlags, true}, // of a waypoint that is not there
+		{"delete waypoint -n orders --yes", true},
+		{"delete nobody -n orders --yes", true},
+		{"apply --canary 0% --image " + WaypointImage + commonFlags, false},
+		{"canary 10%" + commonFlags, false},
+		{"delete waypoint -n orders --yes", true}, // the rest goes there
+		{"canary 100%" + commonFlags, false},
+		{"canary 100%" + commonFlags, false},
+		{"apply --for workload --image " + WaypointImage + commonFlags, true}, // it would take no Services any more
+		{"canary 50%" + commonFlags, false},
+		{"canary 0%" + commonFlags, false},
+		{"canary 0%" + commonFlags, false},
+		{"apply --image " + WaypointImage + commonFlags, false},
+		{"apply --name second --canary 30% --image " + WaypointImage + commonFlags, false},
+		{"delete default-waypoint -n orders --yes", false}, // the Service's own, while the second gets a share
+		{"canary 0% --name second" + commonFlags, false},
+		{"delete second -n orders --yes", false},
+		{"delete default-waypoint -n orders --yes", true},
+	} {
+		prober.setCommand(c.command)
+		began := time.Now()
+		out, err := s.Shell(ctx, "waypoint "+c.command)
+		t.Logf("%.1fs waypoint %s\n%s", time.Since(began).Seconds(), c.command, lastBytes(out, 600))
+		if (err != nil) != c.wantError {
+			t.Errorf("waypoint %s: %v, and it is to be refused: %v\n%s", c.command, err, c.wantError, out)
+		}
+	}
+	if out, err := s.Shell(ctx, "kubectl get service orders -n orders -o jsonpath='{.metadata.labels}{.metadata.annotations}'"); err != nil || strings.Contains(out, "waypoint") {
+		t.Errorf("the Service is left with %s, %v", out, err)
+	}
+	end()
+	for _, violation := range prober.violations {
+		t.Error(violation)
+	}
+	if prober.resultCounts["403"] < 100 {
+		t.Errorf("only %v: was anybody asked?", prober.resultCounts)
+	}
+	t.Logf("what was forbidden got %v", prober.resultCounts)
+}
+
+// doorkeeper asks for what is forbidden, with a new connection for each request.
+type denialProber struct {
+	client MeshClient
+	vip    string
+
+	mu           sync.Mutex
+	command      string // that runs
+	resultCounts map[string]int
+	violations   []string
+}
+
+func (d *denialProber) setCommand(command string) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.command = command
+}
+
+// start asks until the function that it returns is called, which may happen twice.
+func (d *denialProber) start() (end func()) {
+	ctx, stop := context.WithCancel(context.Background())
+	var workers sync.WaitGroup
+	for _, method := range []string{http.MethodPost, http.MethodDelete} { // one for each policy
+		workers.Go(func() {
+			client := d.client.HTTP(d.vip, false)
+			client.Timeout = 2 * time.Second
+			for ctx.Err() == nil {
+				a := sendHello(client, method)
+				d.record(method, a)
+				if a.err != nil {
+					time.Sleep(10 * time.Millisecond) // nobody listens: no reason to keep the machine busy
+				}
+			}
+		})
+	}
+	return func() { stop(); workers.Wait() }
+}
+
+func (d *denialProber) record(method string, a helloResponse) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	kind := "no answer"
+	if a.err == nil {
+		kind = fmt.Sprint(a.status)
+	}
+	d.resultCounts[kind]++
+	if a.err == nil && a.status < 400 && len(d.violations) < 10 {
+		d.violations = append(d.violations, fmt.Sprintf("%s got through while waypoint %s ran: %s", method, d.command, a))
+	}
+}

@@ -1,0 +1,159 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+)
+
+// The gateway into the other network is a pod there, and an object by which this side knows it.
+const (
+	remoteNetwork     = "far"
+	remoteGatewayYAML = `
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata:
+  name: far
+  namespace: default
+  labels: {topology.istio.io/network: far}
+  annotations: {gateway.istio.io/service-account: eastwest}
+spec:
+  gatewayClassName: istio-remote
+  addresses: [{type: IPAddress, value: %s}]
+  listeners: [{name: cross-network, port: 15008, protocol: HBONE, tls: {mode: Passthrough}}]
+`
+)
+
+// spansNetworks gives the service a pod in another network, into which only a gateway leads: HBONE in HBONE. Requests go to both, or to the one
+// that is ready, and policy goes by the client, which the pod there never sees.
+func (s *scenario) testMultiNetworkService(ctx context.Context, t *testing.T) {
+	restart := func(settings ...string) {
+		s.KillIstiod()
+		if err := s.StartIstiod(ctx, settings...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	restart("AMBIENT_ENABLE_MULTI_NETWORK=true")
+	t.Cleanup(func() { restart() })
+	s.setGlobalLabel(ctx, t, `"true"`) // known to the other network
+	t.Cleanup(func() { s.setGlobalLabel(ctx, t, "null") })
+
+	inRemoteNetwork := func(yaml string) string {
+		return strings.Replace(yaml, "serves: hello", "serves: hello, "+networkLabel+": "+remoteNetwork, 1)
+	}
+	s.applyForStep(ctx, t, inRemoteNetwork(deploymentYAML("helloworld-far", "helloworld", remoteNetwork, HelloV2Image)))
+	pod := s.waitReady(ctx, t, "version="+remoteNetwork, 1)[0]
+	s.applyForStep(ctx, t, strings.Replace(inRemoteNetwork(deploymentYAML("eastwest", "eastwest", "v1", HelloV1Image, "pause")),
+		"serves: hello", "istio.io/dataplane-mode: none", 1))
+	eastWest := s.startEastWestGateway(ctx, t, s.waitReady(ctx, t, "app=eastwest", 1)[0], pod.Status.PodIP)
+	s.blockWaypointRoute(ctx, t, pod.Status.PodIP)
+
+	localV1 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool { return p.Labels["version"] == "v1" })].Name
+	localV2 := s.helloPods[slices.IndexFunc(s.helloPods, func(p corev1.Pod) bool { return p.Labels["version"] == "v2" })].Name
+	s.setPodInService(ctx, t, localV2, false)
+	t.Cleanup(func() { s.setPodInService(ctx, t, localV2, true) })
+	s.waitVersions(t, "v1", "v2") // v2 is there now
+	s.setPodInService(ctx, t, localV1, false)
+	s.waitVersions(t, "v2")
+
+	policy := policyYAML("client-only", "{kind: Service, group: '', name: helloworld}",
+		`{from: [{source: {principals: [cluster.local/ns/default/sa/client]}}]}`)
+	s.applyForStep(ctx, t, policy)
+	other, err := s.ClientViaWaypoint(ctx, testNamespace, s.otherPod, waypointName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	s.waitStatus(t, other.HTTP(s.httpVIP, true), http.MethodGet, http.StatusForbidden)
+	if a := mustSendHello(t, s.clientTunnels.HTTP(s.httpVIP, true), http.MethodGet); a.status != http.StatusOK || a.version != "v2" {
+		t.Errorf("the principal that is allowed: %s", a)
+	}
+	if peers, err := s.Peers(pod.Status.PodIP); err != nil || !slices.Equal(peers, []string{SPIFFE(testNamespace, waypointName)}) {
+		t.Errorf("the pod there saw %q as its peers, want the waypoint alone (%v)", peers, err)
+	}
+
+	if peers := eastWest.Peers(); !slices.Contains(peers, SPIFFE(testNamespace, waypointName)) {
+		t.Errorf("the gateway saw %q as its peers, want the waypoint", peers)
+	}
+
+	s.setPodInService(ctx, t, localV1, true)
+	s.waitVersions(t, "v1", "v2")
+}
+
+// leads makes the pod the gateway into the other network: what names a service there is joined to the HBONE port of the one pod that it has.
+func (s *scenario) startEastWestGateway(ctx context.Context, t *testing.T, gatewayPod corev1.Pod, pod string) *ztun.Server {
+	t.Helper()
+	sandbox, err := s.Runner.Sandbox(testNamespace, gatewayPod.Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	identity, err := s.FetchIdentity(ctx, testNamespace, gatewayPod.Spec.ServiceAccountName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := net.JoinHostPort(sandbox.IP.String(), strconv.Itoa(ztun.HBONEPort))
+	listener, err := sandbox.Listen(address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &ztun.Server{
+		IP: sandbox.IP.String(), Identity: identity, Dial: sandbox.Dial,
+		ResolveService: func(ctx context.Context, authority string) (string, bool) {
+			pods, _, err := s.resolveServiceAuthority(ctx, authority)
+			return net.JoinHostPort(pod, strconv.Itoa(ztun.HBONEPort)), err == nil && slices.Contains(pods, pod)
+		},
+	}
+	served := make(chan error)
+	go func() { served <- server.Serve(listener) }()
+	t.Cleanup(func() {
+		if err := errors.Join(listener.Close(), <-served); err != nil {
+			t.Error(err)
+		}
+	})
+	s.applyForStep(ctx, t, fmt.Sprintf(remoteGatewayYAML, sandbox.IP))
+	return server
+}
+
+// global sets the label of helloworld that makes it known in all networks.
+func (s *scenario) setGlobalLabel(ctx context.Context, t *testing.T, value string) {
+	t.Helper()
+	patch := fmt.Appendf(nil, `{"metadata":{"labels":{"istio.io/global":%s}}}`, value)
+	if _, err := s.Kube.CoreV1().Services(testNamespace).Patch(ctx, "helloworld", types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// unreachable takes away the waypoint's own way to an address.
+func (s *scenario) blockWaypointRoute(ctx context.Context, t *testing.T, ip string) {
+	t.Helper()
+	sandbox, err := s.Runner.Sandbox(testNamespace, s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	to, err := netlink.ParseIPNet(ip + "/32")
+	if err == nil {
+		err = sandbox.Do(func() error { return netlink.RouteAdd(&netlink.Route{Dst: to, Type: unix.RTN_UNREACHABLE}) })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c, err := sandbox.Dial(ctx, ip+":15008"); err == nil {
+		t.Error(errors.Join(errors.New("the waypoint reaches the other network by itself"), c.Close()))
+	}
+}

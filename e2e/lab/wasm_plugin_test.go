@@ -1,0 +1,184 @@
+//go:build lab
+
+package lab
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"testing"
+	"time"
+
+	"github.com/google/go-containerregistry/pkg/name"
+	"github.com/google/go-containerregistry/pkg/registry"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/remote"
+	"github.com/google/go-containerregistry/pkg/v1/static"
+	"github.com/google/go-containerregistry/pkg/v1/types"
+)
+
+// bookinfo are the services of Istio's sample that the task asks, with helloworld behind them.
+const bookinfoServicesYAML = `
+apiVersion: v1
+kind: Service
+metadata: {name: productpage, namespace: default}
+spec: {selector: {app: helloworld, serves: hello}, ports: [{name: http, port: 9080, targetPort: 5000}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: reviews, namespace: default}
+spec: {selector: {app: helloworld, serves: hello}, ports: [{name: http, port: 9080, targetPort: 5000}]}
+`
+
+// basicAuth writes the task's WasmPlugin for a waypoint.
+func basicAuthPluginYAML(name, waypoint, image, prefix, credentials string) string {
+	return fmt.Sprintf(`
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: %s, namespace: default}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: %s}]
+  url: oci://%s
+  phase: AUTHN
+  pluginConfig: {basic_auth_rules: [{prefix: %s, request_methods: [GET, POST], credentials: ["ok:test", "%s"]}]}
+`, name, waypoint, image, prefix, credentials)
+}
+
+// runsPlugins does what Istio's task "Extend waypoints with WebAssembly plugins" does, save for its ingress gateway. The image comes from a registry of the lab, and
+// the plugin in it is ours.
+func (s *scenario) testWasmPlugins(ctx context.Context, t *testing.T) {
+	image := s.publishPlugin(t)
+	s.applyForStep(ctx, t, bookinfoServicesYAML)
+	// A ztunnel may learn of a new Service before the waypoint does. A request would then be logged as an error, and a later step reads the logs.
+	s.waitForServiceConfig(ctx, t, "productpage")
+	s.waitForServiceConfig(ctx, t, "reviews")
+	from, err := s.RoutedClient(ctx, testNamespace, s.clientPod)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer from.Close()
+	expectStatus := func(service, path, credentials string, want int) {
+		t.Helper()
+		vip, err := s.VIP(ctx, testNamespace, service, 9080)
+		if err != nil {
+			t.Fatal(err)
+		}
+		headers := []string{"Authorization", "Basic " + credentials}
+		if credentials == "" {
+			headers = nil
+		}
+		eventually(t, time.Minute, func() error {
+			if a := sendTo(from.HTTP(vip, false), http.MethodGet, path, headers...); a.err != nil || a.status != want {
+				return fmt.Errorf("%s with %q: %s, want %d", path, credentials, a, want)
+			}
+			return nil
+		})
+	}
+	const admin, otherUser = "YWRtaW4zOmFkbWluMw==", "MXQtaW4zOmFkbWluMw=="
+	expectStatus("productpage", "/productpage", "", http.StatusOK)
+
+	s.applyForStep(ctx, t, basicAuthPluginYAML("basic-auth-at-waypoint", waypointName, image, "/productpage", admin))
+	expectStatus("productpage", "/productpage", "", http.StatusUnauthorized)
+	expectStatus("productpage", "/productpage", admin, http.StatusOK)
+	expectStatus("productpage", "/productpage", otherUser, http.StatusUnauthorized)
+	expectStatus("reviews", "/reviews/1", "", http.StatusOK)
+
+	run := func(line string) {
+		t.Helper()
+		if out, err := s.Shell(ctx, line); err != nil {
+			t.Fatalf("%s: %v\n%s", line, err, out)
+		}
+	}
+	const reviewsWaypoint = "reviews-svc-waypoint"
+	run("istioctl waypoint apply -n default --name " + reviewsWaypoint)
+	defer run("istioctl waypoint delete -n default " + reviewsWaypoint)
+	run("kubectl annotate gateway " + reviewsWaypoint + " sidecar.istio.io/proxyImage=" + WaypointImage)
+	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name="+reviewsWaypoint, 1)
+	run("kubectl label service reviews istio.io/use-waypoint=" + reviewsWaypoint)
+	s.waitRoutedToWaypoint(ctx, t, "reviews", reviewsWaypoint) // until then requests go to the former waypoint, which logs them as errors
+	s.applyForStep(ctx, t, basicAuthPluginYAML("basic-auth-for-service", reviewsWaypoint, image, "/reviews", otherUser))
+	expectStatus("reviews", "/reviews/1", "", http.StatusUnauthorized)
+	expectStatus("reviews", "/reviews/1", otherUser, http.StatusOK)
+	expectStatus("productpage", "/productpage", admin, http.StatusOK)
+
+	run("kubectl delete wasmplugin basic-auth-at-waypoint basic-auth-for-service")
+	expectStatus("productpage", "/productpage", "", http.StatusOK)
+	expectStatus("reviews", "/reviews/1", "", http.StatusOK)
+}
+
+// waitServed waits until the namespace's waypoint has a chain and endpoints for a Service of bookinfo.
+func (s *scenario) waitForServiceConfig(ctx context.Context, t *testing.T, service string) {
+	t.Helper()
+	pod := s.waitReady(ctx, t, waypointPodSelector, 1)[0].Name
+	cluster := regexp.QuoteMeta("inbound-vip|9080|http|" + service + "." + testNamespace + ".svc.cluster.local")
+	for path, want := range map[string]string{"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy"} {
+		eventually(t, time.Minute, func() error {
+			out, err := s.Exec(ctx, testNamespace, pod, "pilot-agent", "request", "GET", path)
+			if err == nil && !regexp.MustCompile(want).MatchString(out) {
+				err = fmt.Errorf("%s has no %s", path, want)
+			}
+			return err
+		})
+	}
+}
+
+// waitLed waits until istiod has told ztunnels to send what is for a Service of bookinfo to that waypoint.
+func (s *scenario) waitRoutedToWaypoint(ctx context.Context, t *testing.T, service, gateway string) {
+	t.Helper()
+	vip, err := s.VIP(ctx, testNamespace, service, 9080)
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, func() error {
+		hop, err := s.directory.Route(netip.MustParseAddrPort(vip))
+		if err == nil && hop.Peer != SPIFFE(testNamespace, gateway) {
+			err = fmt.Errorf("%s is led to %s", service, hop.Peer)
+		}
+		return err
+	})
+}
+
+// publishesPlugin makes the plugin and a registry that has it, and returns the image's name.
+func (s *scenario) publishPlugin(t *testing.T) string {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "plugin.wasm")
+	build := exec.Command("go", "build", "-tags", "basicauth", "-buildmode=c-shared", "-o", file, ".")
+	build.Dir, build.Env = "../parity/wasm/testdata/go", append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	module, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	listener, err := net.Listen("tcp", nodeIP+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: registry.New(registry.Logger(log.New(io.Discard, "", 0))), ReadHeaderTimeout: time.Minute}
+	go func() { _ = server.Serve(listener) }() // until the end of the step
+	t.Cleanup(func() { _ = server.Close() })
+	image := listener.Addr().String() + "/istio-ecosystem/wasm-extensions/basic_auth:1.12.0"
+	ref, err := name.ParseReference(image)
+	if err != nil {
+		t.Fatal(err)
+	}
+	plugin, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1),
+		static.NewLayer([]byte("{}"), "application/vnd.module.wasm.config.v1+json"), static.NewLayer(module, "application/vnd.module.wasm.content.layer.v1+wasm"))
+	if err == nil {
+		err = remote.Write(ref, plugin)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return image
+}

@@ -1,0 +1,269 @@
+package metrics
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"runtime/debug"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/model"
+	"github.com/prometheus/prometheus/model/labels"
+	"github.com/prometheus/prometheus/model/textparse"
+	"github.com/prometheus/prometheus/promql"
+	"github.com/prometheus/prometheus/promql/parser"
+	"github.com/prometheus/prometheus/rules"
+	"github.com/prometheus/prometheus/storage"
+	"github.com/prometheus/prometheus/tsdb"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// inTrouble has a service without pods, one that a plugin closes, an authorization service that is not there, and an access log on a disk that is full.
+const failingMeshYAML = `
+apiVersion: v1
+kind: Service
+metadata: {name: orders}
+spec: {clusterIP: 10.96.1.2, selector: {app: nobody}, ports: [{name: http, port: 80}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: authz, labels: {istio.io/use-waypoint: none}}
+spec: {clusterIP: 10.96.0.20, selector: {app: nobody}, ports: [{name: http, port: 9000}]}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: ask}
+spec:
+  targetRefs: [{kind: Service, group: "", name: echo}]
+  action: CUSTOM
+  provider: {name: authz}
+  rules: [{to: [{operation: {paths: [/ask]}}]}]
+---
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: closed}
+spec:
+  targetRefs: [{kind: Service, group: "", name: echo-v1}]
+  url: file:///plugins/none.wasm
+---
+apiVersion: telemetry.istio.io/v1
+kind: Telemetry
+metadata: {name: full}
+spec:
+  targetRefs: [{kind: Service, group: "", name: echo}]
+  accessLogging: [{providers: [{name: full}]}]
+`
+
+const brokenRouteYAML = `
+apiVersion: networking.istio.io/v1alpha3
+kind: EnvoyFilter
+metadata: {name: regex}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]
+  configPatches:
+  - applyTo: HTTP_ROUTE
+    match: {context: SIDECAR_INBOUND, routeConfiguration: {name: "inbound-vip|80|http|echo-v2.default.svc.cluster.local"}}
+    patch: {operation: MERGE, value: {match: {safe_regex: {regex: "/(("}}}}
+`
+
+// Each alert of the chart fires when what it is about goes wrong and lasts. Waypoints have that trouble and are scraped before and after; Prometheus's own rules are then asked about
+// twelve minutes in which it goes on like that.
+func TestEachAlertFires(t *testing.T) {
+	m := fake.Start(t, fake.Options{Manifests: failingMeshYAML, MeshConfig: `
+extensionProviders:
+- name: authz
+  envoyExtAuthzHttp: {service: authz.default.svc.cluster.local, port: 9000, timeout: 10s}
+- name: full
+  envoyFileAccessLog: {path: /dev/full}`})
+	ca, err := testmesh.NewCA() // another one than the mesh's
+	testutil.NoError(t, err)
+	foreignIdentity, err := ca.Issue("default", "waypoint")
+	testutil.NoError(t, err)
+	withCertificate := identity.NewStore(identity.StoreOptions{})
+	testutil.NoError(t, errors.Join(withCertificate.SetWorkloadCertificate(foreignIdentity.CertPEM, foreignIdentity.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
+	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
+	pods := map[string]*waypoint.Server{"main": m.Server}
+	withLowFileLimit(t, func() { pods["without-files"] = newExtraWaypoint(t, m, withCertificate, listen) }) // the others could not connect meanwhile
+	pods["uncertified"] = newExtraWaypoint(t, m, identity.NewStore(identity.StoreOptions{}), listen)
+	pods["without-port"] = newExtraWaypoint(t, m, withCertificate, func(netip.AddrPort) (net.Listener, error) { return nil, errors.New("address already in use") })
+	for _, s := range pods {
+		if s != m.Server {
+			go func() { _ = s.Run(t.Context()) }() // ends with the test
+		}
+	}
+	fake.Eventually(t, "the waypoint without files listens", func() error {
+		if len(pods["without-files"].ListenAddrs()) == 0 {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+
+	before := scrapeAll(t, pods)
+	for range 3 {
+		m.Do(t, "GET orders:80/ => 503")
+		m.Do(t, "GET echo:80/ask => 403")
+	}
+	m.Istiod.Apply(brokenRouteYAML)
+	if c, err := tls.Dial("tcp", m.Server.ListenAddrs()[0].String(), foreignIdentity.TLSConfig("")); err == nil {
+		_, _ = io.ReadAll(c) // it is refused after the handshake
+		_ = c.Close()
+	}
+	if c, err := net.Dial("tcp", pods["without-files"].ListenAddrs()[0].String()); err == nil {
+		_, _ = io.ReadAll(c)
+		_ = c.Close()
+	}
+	fake.Eventually(t, "the broken route is held back", func() error { return checkMetricLine(t, m.Server, `waypoint_config_behind{serves="last_good"} 1`) })
+	fake.Eventually(t, "no port", func() error {
+		return checkMetricLine(t, pods["without-port"], `waypoint_problems{problem="port_closed"} 1`)
+	})
+	m.Istiod.Stop()
+	for _, s := range []string{"istiod_away", "clients_refused", "service_down"} {
+		fake.Eventually(t, s, func() error { return checkMetricLine(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`) })
+	}
+	fake.Eventually(t, "no certificate", func() error {
+		return checkMetricLine(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`)
+	})
+	fake.Eventually(t, "the access log has met the full disk", func() error { // it is written once a second
+		if checkMetricLine(t, m.Server, "waypoint_access_log_errors_total 0") == nil {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+	// Four waypoints and an istiod need far more. A share of the present heap would not do: most of it may be garbage, which the limit gets collected.
+	was := debug.SetMemoryLimit(1 << 20)
+	after := scrapeAll(t, pods)
+	debug.SetMemoryLimit(was)
+
+	for alert, firing := range evaluateAlerts(t, before, after) {
+		if !firing {
+			t.Errorf("%s does not fire", alert)
+		}
+	}
+}
+
+// another starts a waypoint beside that of the mesh, with the same configuration.
+func newExtraWaypoint(t *testing.T, m *fake.Mesh, store *identity.Store, listen func(netip.AddrPort) (net.Listener, error)) *waypoint.Server {
+	t.Helper()
+	s, err := waypoint.New(waypoint.Config{
+		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store, Listen: listen, Logger: slog.New(slog.DiscardHandler),
+	})
+	testutil.NoError(t, err)
+	return s
+}
+
+// withFewFiles calls f while the process may have no more files than it has.
+func withLowFileLimit(t *testing.T, f func()) {
+	t.Helper()
+	var limit syscall.Rlimit
+	testutil.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	few := limit
+	few.Cur = 12
+	testutil.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few))
+	defer func() { testutil.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }()
+	f()
+}
+
+func checkMetricLine(t *testing.T, s *waypoint.Server, line string) error {
+	t.Helper()
+	if text := scrapeText(t, s); !strings.Contains(text, line+"\n") {
+		return fmt.Errorf("no %s", line)
+	}
+	return nil
+}
+
+func scrapeText(t *testing.T, s *waypoint.Server) string {
+	t.Helper()
+	var b strings.Builder
+	testutil.NoError(t, s.Registry().WriteProxy(&b))
+	return b.String()
+}
+
+// scrapeAll returns the values of all series, with the labels that Prometheus adds.
+func scrapeAll(t *testing.T, pods map[string]*waypoint.Server) map[string]scrapedSample {
+	t.Helper()
+	all := map[string]scrapedSample{}
+	for pod, s := range pods {
+		p, err := textparse.New([]byte(scrapeText(t, s)), "text/plain", nil, textparse.ParserOptions{})
+		testutil.NoError(t, err)
+		kind := model.MetricTypeUnknown
+		for {
+			entry, err := p.Next()
+			if errors.Is(err, io.EOF) {
+				break
+			}
+			testutil.NoError(t, err)
+			switch entry {
+			case textparse.EntryType:
+				_, kind = p.Type()
+			case textparse.EntrySeries:
+				var l labels.Labels
+				p.Labels(&l)
+				l = labels.NewBuilder(l).Set("namespace", "default").Set("pod", pod).Labels()
+				_, _, v := p.Series()
+				all[l.String()] = scrapedSample{l, v, kind != model.MetricTypeGauge}
+			}
+		}
+	}
+	return all
+}
+
+type scrapedSample struct {
+	labels    labels.Labels
+	value     float64
+	isCounter bool
+}
+
+// goOn tells which of the chart's alerts fire after twelve minutes: gauges stay as they are, and counters grow on.
+func evaluateAlerts(t *testing.T, before, after map[string]scrapedSample) map[string]bool {
+	t.Helper()
+	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
+	testutil.NoError(t, err)
+	defer func() { testutil.NoError(t, db.Close()) }()
+	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
+	manager := rules.NewManager(&rules.ManagerOptions{
+		QueryFunc: rules.EngineQueryFunc(engine, db), NotifyFunc: func(context.Context, string, ...*rules.Alert) {}, Context: t.Context(), AppendableV2: db, Queryable: db,
+		Logger: slog.New(slog.DiscardHandler), Registerer: prometheus.NewRegistry(), Parser: parser.NewParser(parser.Options{}), NameValidationScheme: model.LegacyValidation,
+	})
+	const interval = 15 * time.Second
+	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "../../charts/waypoint/alerts.yaml")
+	testutil.NoError(t, errors.Join(errs...))
+	start := time.Now().Add(-12 * time.Minute)
+	firing := map[string]bool{}
+	for step := range 48 {
+		at := start.Add(time.Duration(step) * interval)
+		app := db.Appender(t.Context())
+		for key, s := range after {
+			v := s.value
+			if s.isCounter {
+				v += float64(step) * (s.value - before[key].value)
+			} else if strings.Contains(key, "_behind_seconds") { // an age
+				v += (time.Duration(step) * interval).Seconds()
+			}
+			_, err := app.Append(storage.SeriesRef(0), s.labels, at.UnixMilli(), v)
+			testutil.NoError(t, err)
+		}
+		testutil.NoError(t, app.Commit())
+		for _, g := range groups {
+			g.Eval(t.Context(), at)
+			for _, r := range g.AlertingRules() {
+				firing[r.Name()] = firing[r.Name()] || r.State() == rules.StateFiring
+			}
+		}
+	}
+	return firing
+}

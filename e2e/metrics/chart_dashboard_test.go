@@ -1,0 +1,132 @@
+package metrics
+
+import (
+	"encoding/json"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/prometheus/prometheus/promql/parser"
+
+	"github.com/gowaypoint/gowaypoint/charts"
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// mayBeSilent are metrics of our dashboard that a healthy waypoint under this test's traffic has no series of, with the reason.
+var optionalDashboardMetrics = map[string]string{
+	"waypoint_memory_limit_bytes": "the test's process has no memory limit",
+}
+
+// subjects are what the dashboard has to be about.
+var requiredDashboardMetrics = []string{
+	"waypoint_heap_bytes", "waypoint_goroutines", "istio_agent_process_resident_memory_bytes",
+	"waypoint_config_age_seconds", "waypoint_config_version", "waypoint_config_compile_seconds", "waypoint_xds_received_bytes_total",
+	"waypoint_window_budget_bytes", "waypoint_window_grown_bytes", "waypoint_window_queued_bytes",
+	"waypoint_upstream_requests_active", "waypoint_upstream_connections_active", "waypoint_endpoints",
+	"waypoint_config_fields", "waypoint_config_refusals", "waypoint_authz_decisions_total", "waypoint_telemetry_series_overflow_total",
+}
+
+// Each query of our dashboard names metrics and labels that a scrape has, and gets an answer; so does each variable.
+func TestChartDashboard(t *testing.T) {
+	const script = "testdata/traffic.txt"
+	m := fake.RunFixture(t, script)
+	p := startPrometheus(t, startAdmin(t, m), istioJob)
+	p.waitForScrapes(1, p.started)
+	m.ReplayRequests(script)
+	p.waitForScrapes(2, time.Now())
+
+	file, err := fs.ReadFile(charts.Waypoint(), "dashboards/waypoint.json")
+	testutil.NoError(t, err)
+	var d struct {
+		Panels []struct {
+			Title   string
+			Targets []struct{ Expr, LegendFormat string }
+		}
+		Templating struct {
+			List []struct{ Name, Type, Definition string }
+		}
+	}
+	testutil.NoError(t, json.Unmarshal(file, &d))
+	variables := regexp.MustCompile(`\$(\w+)`)
+	known := map[string]string{"$__rate_interval": "1m"}
+	for _, v := range d.Templating.List {
+		known["$"+v.Name] = ".*"
+		if v.Type == "query" {
+			metric, label, _ := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(v.Definition, "label_values("), ")"), ", ")
+			got := p.labelSets(variables.ReplaceAllStringFunc(metric, func(name string) string { return known[name] }))
+			if len(got) == 0 || got[0][label] == "" {
+				t.Errorf("variable %s: %s has no label %s", v.Name, metric, label)
+			}
+		}
+	}
+	used := map[string]bool{}
+	legend := regexp.MustCompile(`\{\{\s*(\w+)\s*\}\}`)
+	for _, panel := range d.Panels {
+		for _, target := range panel.Targets {
+			expr := variables.ReplaceAllStringFunc(target.Expr, func(name string) string {
+				if known[name] == "" {
+					t.Errorf("%s: no variable %s", panel.Title, name)
+				}
+				return known[name]
+			})
+			optional := false
+			for _, selector := range vectorSelectors(t, expr) {
+				used[selector.Name] = true
+				optional = optional || optionalDashboardMetrics[selector.Name] != ""
+				if !optional {
+					checkSelector(t, p, panel.Title, selector)
+				}
+			}
+			got := p.labelSets(expr)
+			if len(got) == 0 && !optional {
+				t.Errorf("%s: no data: %s", panel.Title, expr)
+			}
+			for _, l := range legend.FindAllStringSubmatch(target.LegendFormat, -1) {
+				if !optional && !slices.ContainsFunc(got, func(s map[string]string) bool { return s[l[1]] != "" }) {
+					t.Errorf("%s: the legend has %s, the answer has not: %s", panel.Title, l[1], expr)
+				}
+			}
+		}
+	}
+	for _, name := range requiredDashboardMetrics {
+		if !used[name] {
+			t.Errorf("the dashboard has nothing about %s", name)
+		}
+	}
+}
+
+func vectorSelectors(t *testing.T, expr string) (out []*parser.VectorSelector) {
+	t.Helper()
+	e, err := parser.NewParser(parser.Options{}).ParseExpr(expr)
+	if err != nil {
+		t.Fatalf("%s: %v", expr, err)
+	}
+	parser.Inspect(e, func(n parser.Node, _ []parser.Node) error {
+		if v, ok := n.(*parser.VectorSelector); ok {
+			out = append(out, v)
+		}
+		return nil
+	})
+	return out
+}
+
+// checkSelector wants series of the metric that have each label that is matched: a matcher for a label that is not there matches
+// everything or nothing, and the panel would look well.
+func checkSelector(t *testing.T, p *promServer, panel string, v *parser.VectorSelector) {
+	t.Helper()
+	got := p.labelSets(v.Name)
+	if len(got) == 0 {
+		t.Errorf("%s: no metric %s", panel, v.Name)
+		return
+	}
+	for _, m := range v.LabelMatchers {
+		if m.Name != model.MetricNameLabel && !slices.ContainsFunc(got, func(s map[string]string) bool { return s[m.Name] != "" }) {
+			t.Errorf("%s: %s has no label %s", panel, v.Name, m.Name)
+		}
+	}
+}

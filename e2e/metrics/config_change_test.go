@@ -1,0 +1,87 @@
+package metrics
+
+import (
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// changes are made while requests are under way; none of them concerns istio_requests_total of echo-v1.
+var configChanges = []string{`
+apiVersion: telemetry.istio.io/v1
+kind: Telemetry
+metadata: {name: sizes}
+spec:
+  metrics:
+  - providers: [{name: prometheus}]
+    overrides: [{match: {metric: REQUEST_SIZE, mode: SERVER}, tagOverrides: {path: {value: request.url_path}}}]
+`, `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: all}
+spec:
+  targetRefs: [{kind: Service, group: "", name: echo-v1}]
+  action: ALLOW
+  rules: [{}]
+`, `
+apiVersion: v1
+kind: Service
+metadata: {name: another}
+spec:
+  clusterIP: 10.96.0.77
+  selector: {app: echo, version: v1}
+  ports: [{name: http, port: 80, targetPort: 8080}]
+`, `
+apiVersion: telemetry.istio.io/v1
+kind: Telemetry
+metadata: {name: sizes}
+spec:
+  metrics:
+  - providers: [{name: prometheus}]
+    overrides: [{match: {metric: REQUEST_DURATION, mode: SERVER}, disabled: true}]
+`}
+
+// A change of the configuration loses no request, counts none twice, and begins no series anew.
+func TestCountersSurviveConfigChanges(t *testing.T) {
+	m := fake.Start(t, fake.Options{})
+	client := m.Client("sleep").HTTPClient("10.96.0.11:80", false)
+	sent := 0
+	request := func() {
+		t.Helper()
+		resp, err := client.Get(fmt.Sprintf("http://echo-v1/%d", sent))
+		testutil.NoError(t, err)
+		_, err = io.Copy(io.Discard, resp.Body)
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
+		sent++
+	}
+	counted := func() error {
+		var values []float64
+		for _, s := range parseMetrics(t, scrapeRegistry(t, m))["istio_requests_total"].GetMetric() {
+			if strings.Contains(formatLabels(s), `destination_service_name="echo-v1"`) {
+				values = append(values, s.GetCounter().GetValue())
+			}
+		}
+		if len(values) != 1 || int(values[0]) != sent {
+			return fmt.Errorf("%v are counted, of %d", values, sent)
+		}
+		return nil
+	}
+	for _, change := range configChanges {
+		compiled := m.Server.Report()
+		m.Istiod.Apply(change)
+		fake.Eventually(t, "in force: "+strings.TrimSpace(change), func() error {
+			request()
+			if m.Server.Report() == compiled {
+				return fmt.Errorf("it is not")
+			}
+			return nil
+		})
+		request()
+		fake.Eventually(t, "requests", counted)
+	}
+}

@@ -1,0 +1,122 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"go/importer"
+	"go/token"
+	"go/types"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// module is the code that faults are planted in.
+type module struct {
+	dir       string
+	packages  map[string]*listedPackage // by the folder below dir
+	importers map[string][]string
+	fileSet   *token.FileSet
+	importer  types.Importer
+}
+
+// listed is what go list says of a package.
+type listedPackage struct {
+	DepOnly                            bool
+	ImportPath, Dir, Export            string
+	GoFiles                            []string
+	Imports, TestImports, XTestImports []string
+}
+
+func newModule(ctx context.Context, dir string) (*module, error) {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return nil, err
+	}
+	list := exec.CommandContext(ctx, "go", "list", "-export", "-deps", "-json=DepOnly,ImportPath,Dir,Export,GoFiles,Imports,TestImports,XTestImports", "./...")
+	list.Dir, list.Stderr = dir, os.Stderr
+	out, err := list.Output()
+	if err != nil {
+		return nil, fmt.Errorf("go list: %w", err)
+	}
+	m := &module{dir: dir, packages: map[string]*listedPackage{}, importers: map[string][]string{}, fileSet: token.NewFileSet()}
+	exports := map[string]string{}
+	m.importer = importer.ForCompiler(m.fileSet, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
+	for d := json.NewDecoder(strings.NewReader(string(out))); d.More(); {
+		p := &listedPackage{}
+		if err := d.Decode(p); err != nil {
+			return nil, err
+		}
+		if exports[p.ImportPath] = p.Export; p.DepOnly {
+			continue
+		}
+		below, err := filepath.Rel(dir, p.Dir)
+		if err != nil {
+			return nil, err
+		}
+		m.packages[filepath.ToSlash(below)] = p
+		imports := slices.Concat(p.Imports, p.TestImports, p.XTestImports)
+		slices.Sort(imports)
+		for _, path := range slices.Compact(imports) {
+			if path != p.ImportPath {
+				m.importers[path] = append(m.importers[path], p.ImportPath)
+			}
+		}
+	}
+	return m, nil
+}
+
+// source reads a package by its folder.
+func (m *module) loadPackage(pkgDir string) (*sourcePackage, error) {
+	p := m.packages[pkgDir]
+	if p == nil {
+		return nil, fmt.Errorf("there is no package %s", pkgDir)
+	}
+	return loadSourcePackage(p, pkgDir, m.fileSet, m.importer)
+}
+
+// writeOverlay writes files into dir, and returns what tells the compiler to take them for those of their paths.
+func writeOverlay(dir string, files map[string][]byte) (string, error) {
+	replace := map[string]string{}
+	for path, text := range files {
+		replace[path] = filepath.Join(dir, filepath.Base(path))
+		if err := os.WriteFile(replace[path], text, 0o600); err != nil {
+			return "", err
+		}
+	}
+	overlay := filepath.Join(dir, "overlay.json")
+	text, err := json.Marshal(map[string]map[string]string{"Replace": replace})
+	return overlay, errors.Join(err, os.WriteFile(overlay, text, 0o600))
+}
+
+// notices compiles one fault by itself, and runs go test with it.
+func (m *module) killsMutation(ctx context.Context, f mutation, args ...string) (bool, error) {
+	dir, err := os.MkdirTemp("", "mutants")
+	if err != nil {
+		return false, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	overlay, err := writeOverlay(dir, map[string][]byte{f.file.path: f.mutatedSource()})
+	if err != nil {
+		return false, err
+	}
+	out, err := m.goTest(ctx, append([]string{"-overlay", overlay, "-failfast", "-parallel", "8"}, args...)...)
+	if _, failed := errors.AsType[*exec.ExitError](err); ctx.Err() != nil || err != nil && !failed {
+		return false, cmp.Or(ctx.Err(), err)
+	}
+	// A fault that leaves an import unused is not seen by any test: that nothing compiles is no merit of theirs.
+	return err != nil && !strings.Contains(string(out), "[build failed]"), nil
+}
+
+func (m *module) goTest(ctx context.Context, args ...string) ([]byte, error) {
+	test := exec.CommandContext(ctx, "go", append([]string{"test", "-vet=off"}, args...)...)
+	test.Dir = m.dir
+	test.Cancel = func() error { return test.Process.Signal(os.Interrupt) } // killed, go test would leave its tests running
+	return test.CombinedOutput()
+}

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"fmt"
+	"go/importer"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// example makes a package of one file.
+func loadSingleFilePackage(t *testing.T, text string) *sourcePackage {
+	t.Helper()
+	dir, fileSet := t.TempDir(), token.NewFileSet()
+	writeModule(t, dir, map[string][]byte{"p.go": []byte(text)})
+	s, err := loadSourcePackage(&listedPackage{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet, importer.ForCompiler(fileSet, "source", nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func writeModule(t *testing.T, dir string, files map[string][]byte) {
+	t.Helper()
+	files["go.mod"] = []byte("module p\n\ngo 1.26\n")
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// testdata/faults.txt has a program, and below it each fault that may be planted there: what it is, what becomes of the line, and what the program then prints.
+// That is what it prints with the fault behind a switch.
+func TestMutationsBehindSwitches(t *testing.T) {
+	text, err := os.ReadFile("testdata/faults.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	program, want, _ := strings.Cut(string(text), "\n---\n")
+	s := loadSingleFilePackage(t, program)
+	all := listMutations(s.files[0])
+	var mutations []mutation
+	for _, f := range all {
+		if f.compiles() {
+			mutations = append(mutations, f)
+		}
+	}
+	files, numbers, err := s.withSwitches(mutations)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	writeModule(t, dir, files)
+	build := exec.Command("go", "build", "-o", "p")
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	prints := func(n int) string {
+		run := exec.Command(filepath.Join(dir, "p"))
+		run.Env = []string{fmt.Sprint("MUTANT=", n)}
+		out, _ := run.CombinedOutput() // a fault may end it
+		return strings.Join(strings.Fields(string(out)), " ")
+	}
+	got := "none: " + prints(0) + "\n"
+	for _, f := range all {
+		outcome := "has no switch"
+		if !f.compiles() {
+			outcome = "does not compile"
+		} else if n := numbers[f]; n > 0 {
+			outcome = prints(n)
+		}
+		got += fmt.Sprintf("%s: %s => %s\n", f.kind, strings.TrimSpace(strings.Split(string(f.mutatedSource()), "\n")[f.line-1]), outcome)
+	}
+	if got != want {
+		t.Errorf("got\n%s", got)
+	}
+}

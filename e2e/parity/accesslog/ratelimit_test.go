@@ -1,0 +1,65 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+	"google.golang.org/grpc"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// limits puts the rate limit filters into a chain, and returns routes that run into them: /limited has no token, the others ask a service.
+func addRateLimitFilters(hcm object, pod any) []any {
+	const (
+		local  = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit"
+		global = "type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
+	)
+	filters := hcm["http_filters"].([]any)
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+		any(object{"name": "envoy.filters.http.local_ratelimit", "typed_config": object{"@type": local, "stat_prefix": "local"}}),
+		any(object{"name": "envoy.filters.http.ratelimit", "typed_config": object{"@type": global, "domain": "test", "failure_mode_deny": true, "timeout": "10s",
+			"rate_limit_service": object{"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "limits"}}}}}))
+	all := object{"default_value": object{"numerator": 100}}
+	routes := []any{object{"name": "/limited", "match": object{"prefix": "/limited"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
+		"envoy.filters.http.local_ratelimit": object{"@type": local, "stat_prefix": "limited", "filter_enabled": all, "filter_enforced": all,
+			"token_bucket": object{"max_tokens": 0, "fill_interval": "1s"}}}}}
+	for _, path := range []string{"/over-limit", "/limit-unknown", "/limit-hangs"} {
+		routes = append(routes, object{"name": path, "match": object{"prefix": path}, "route": object{"cluster": pod, "rate_limits": []any{
+			object{"actions": []any{object{"request_headers": object{"header_name": ":path", "descriptor_key": "path"}}}}}}})
+	}
+	return routes
+}
+
+// limitService says no to /over-limit, thinks about /limit-hangs for ever, and does not know of others.
+type rateLimitServer struct {
+	servicev3.UnimplementedRateLimitServiceServer
+	side *sidebyside.Side
+}
+
+func (s *rateLimitServer) ShouldRateLimit(ctx context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+	switch path, query, _ := strings.Cut(q.GetDescriptors()[0].GetEntries()[0].GetValue(), "?"); path {
+	case "/over-limit":
+		return &servicev3.RateLimitResponse{OverallCode: servicev3.RateLimitResponse_OVER_LIMIT, RawBody: []byte("slower")}, nil
+	case "/limit-hangs":
+		close(syncPoint(s.side, query))
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return nil, errors.New("gowaypoint does not use this limit")
+}
+
+func startRateLimitServer(s *sidebyside.Side) string {
+	l := s.Listen()
+	server := grpc.NewServer()
+	servicev3.RegisterRateLimitServiceServer(server, &rateLimitServer{side: s})
+	go func() { _ = server.Serve(l) }() // ends with the listener
+	return l.Addr().String()
+}

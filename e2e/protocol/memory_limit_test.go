@@ -1,0 +1,500 @@
+package protocol
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// What TestMemoryAtTheEdge asks of a proxy at the same time.
+const (
+	smallMemoryLimit = "64MiB" // GOMEMLIMIT
+	// edgeMost is the most anonymous memory that the proxy may have at any time, in bytes: the limit, and 16 MiB for what Go does not
+	// count (the binary's variables, threads) or does not get hold of at once. The pages of the binary that are only read are not
+	// in it: they are the file's, and the kernel takes them when it wants.
+	maxAnonymousMemory = 80 << 20
+
+	idleConnCount, idleTunnelsPerConn = 100, 99 // idle ones
+	largeBodiesPerKind                = 8       // of each kind
+	largeBodySize                     = 150_000_000
+	slowTransfersPerKind              = 4 // of each kind
+	partialRequestCount               = 1000
+)
+
+// A proxy with 64 MiB holds 9,900 idle tunnels, carries 24 bodies of 150 MB, waits for readers and writers that are slow, on the
+// client's side and on the pod's, and for a thousand requests that do not go on; and whoever asks for little meanwhile gets it.
+// Nothing is lost: whatever has waited goes on in the end.
+func TestMixedLoadStaysWithinMemoryLimit(t *testing.T) {
+	t.Parallel()
+	n := startEnvWithEdit(t, waypointSubject(t), "127.11.40", transferApp(t), removeRBACFilters, "GOMEMLIMIT="+smallMemoryLimit)
+	memory := watchMemory(t, n)
+	idle := n.openIdleTunnels(t)
+	half := n.sendPartialRequests(t)
+	slow := n.startSlowTransfers(t)
+	stop := n.startBystanders(t)
+
+	began := time.Now()
+	before := slow.progress()
+	var g errgroup.Group
+	for range largeBodiesPerKind {
+		for _, path := range []string{"/download", "/upload", "/echo"} {
+			h := n.dialHBONE()
+			g.Go(func() error {
+				c, err := n.openTunnel(h)
+				if err != nil {
+					return err
+				}
+				if err := transferLargeBody(c, path); err != nil {
+					return fmt.Errorf("%s: %w", path, err)
+				}
+				_ = c.Close() // after an answer that came before the request's end, the waypoint has closed it already, as Envoy does
+				return nil
+			})
+		}
+	}
+	if err := g.Wait(); err != nil {
+		t.Error(err)
+	}
+	t.Logf("%d bodies of 150 MB in %.1f s", 3*largeBodiesPerKind, time.Since(began).Seconds())
+	slow.checkProgress(t, before)
+	requests, worst := stop()
+	t.Logf("beside them %d small requests, the slowest in %v", requests, worst)
+
+	for i, c := range half {
+		if err := c.finish(); err != nil {
+			t.Errorf("half-open request %d: %v", i, err)
+			break
+		}
+	}
+	for i, c := range idle {
+		if err := smallRoundTrip(c); err != nil {
+			t.Errorf("idle tunnel %d: %v", i, err)
+			break
+		}
+	}
+	if peak := memory(); peak > maxAnonymousMemory {
+		t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(peak)/1e6, float64(maxAnonymousMemory)/1e6)
+	}
+}
+
+// watchMemory looks at the proxy's memory until the function that it returns is called; that one gives the most that was seen.
+func watchMemory(t *testing.T, n *testEnv) (peak func() int64) {
+	t.Helper()
+	end, done := make(chan struct{}), make(chan int64, 1)
+	go func() {
+		anonymous := int64(0)
+		defer func() { done <- anonymous }()
+		for {
+			m, err := proxyproc.MemoryOf(n.proxy.PID())
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			anonymous = max(anonymous, m.Anonymous)
+			select {
+			case <-end:
+				t.Logf("at most %.1f MB of anonymous memory, %.1f MB resident with the binary", float64(anonymous)/1e6, float64(m.Peak)/1e6)
+				return
+			case <-time.After(50 * time.Millisecond):
+			}
+		}
+	}()
+	return func() int64 { close(end); return <-done }
+}
+
+// idleTunnels opens the idle tunnels, each with a request done.
+func (n *testEnv) openIdleTunnels(t *testing.T) []message.Conn {
+	t.Helper()
+	var mu sync.Mutex
+	var all []message.Conn
+	var g errgroup.Group
+	g.SetLimit(8)
+	for range idleConnCount {
+		h := n.dialHBONE()
+		g.Go(func() error {
+			for range idleTunnelsPerConn {
+				c, err := n.openTunnel(h)
+				if err != nil {
+					return err
+				}
+				if err := smallRoundTrip(c); err != nil {
+					return err
+				}
+				mu.Lock()
+				all = append(all, c)
+				mu.Unlock()
+			}
+			return nil
+		})
+	}
+	testutil.NoError(t, g.Wait())
+	return all
+}
+
+// unfinished is a request that has stopped half-way.
+type partialRequest struct {
+	message.Conn
+	unsent string
+}
+
+func (u *partialRequest) finish() error {
+	if _, err := io.WriteString(u, u.unsent); err != nil {
+		return err
+	}
+	return readSmallResponse(u)
+}
+
+// halfOpen sends the beginning of requests: every other one stops within its head, the rest within the body.
+func (n *testEnv) sendPartialRequests(t *testing.T) (all []*partialRequest) {
+	t.Helper()
+	const perConn = 90
+	var h *hbonepeer.Conn
+	for i := range partialRequestCount {
+		if i%perConn == 0 {
+			h = n.dialHBONE()
+		}
+		c, err := n.openTunnel(h)
+		testutil.NoError(t, err)
+		first, rest := "GET /small HTTP/1.1\r\nHost: hello", "world\r\n\r\n"
+		if i%2 == 1 {
+			first, rest = "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234", "56789"
+		}
+		_, err = io.WriteString(c, first)
+		testutil.NoError(t, err)
+		all = append(all, &partialRequest{c, rest})
+	}
+	return all
+}
+
+// slowOnes are transfers that take their time until the test ends.
+type slowTransfers struct {
+	names      []string
+	bytesMoved []*atomic.Int64
+	firstErr   chan error
+}
+
+const (
+	slowChunkSize = 16 << 10
+	slowPause     = 50 * time.Millisecond
+)
+
+// slowOnes begins transfers of which one side is slow: the client that reads or writes, the pod that reads or writes.
+func (n *testEnv) startSlowTransfers(t *testing.T) *slowTransfers {
+	t.Helper()
+	s := &slowTransfers{firstErr: make(chan error, 1)}
+	h := n.dialHBONE()
+	for range slowTransfersPerKind {
+		for _, kind := range []struct {
+			name, path string
+			reads      bool
+			pause      time.Duration
+		}{
+			{"a client that reads slowly", "/download", true, slowPause},
+			{"a client that writes slowly", "/swallow", false, slowPause},
+			{"a pod that writes slowly", "/slow-download", true, 0},
+			{"a pod that reads slowly", "/slow-upload", false, 0},
+		} {
+			c, err := n.openTunnel(h)
+			testutil.NoError(t, err)
+			moved := &atomic.Int64{}
+			s.names, s.bytesMoved = append(s.names, kind.name), append(s.bytesMoved, moved)
+			testutil.NoError(t, beginLargeTransfer(c, kind.path))
+			go func() {
+				p := bytes.Clone(bodyPattern[:slowChunkSize])
+				for {
+					var k int
+					var err error
+					if kind.reads {
+						k, err = c.Read(p)
+					} else {
+						k, err = c.Write(p)
+					}
+					moved.Add(int64(k))
+					if err != nil {
+						if t.Context().Err() == nil {
+							s.recordError(fmt.Errorf("%s: %w", kind.name, err))
+						}
+						return
+					}
+					time.Sleep(kind.pause)
+				}
+			}()
+		}
+	}
+	return s
+}
+
+func (s *slowTransfers) recordError(err error) {
+	select {
+	case s.firstErr <- err:
+	default:
+	}
+}
+
+func (s *slowTransfers) progress() []int64 {
+	out := make([]int64, len(s.bytesMoved))
+	for i, m := range s.bytesMoved {
+		out[i] = m.Load()
+	}
+	return out
+}
+
+// check tells whether all of them have moved on, and that none is broken.
+func (s *slowTransfers) checkProgress(t *testing.T, before []int64) {
+	t.Helper()
+	select {
+	case err := <-s.firstErr:
+		t.Error(err)
+	default:
+	}
+	for i, now := range s.progress() {
+		if now == before[i] {
+			t.Errorf("%s has not moved since it had %d bytes", s.names[i], now)
+		}
+	}
+}
+
+// bystanders ask for little all the time, in a tunnel that stays and in new ones, over a connection of their own.
+func (n *testEnv) startBystanders(t *testing.T) (stop func() (requests int64, worst time.Duration)) {
+	t.Helper()
+	h := n.dialHBONE()
+	var requests, worst atomic.Int64
+	ended := make(chan struct{})
+	var g errgroup.Group
+	persistent, err := n.openTunnel(h)
+	testutil.NoError(t, err)
+	loop := func(sendOne func() error) {
+		g.Go(func() error {
+			for {
+				began := time.Now()
+				if err := sendOne(); err != nil {
+					return err
+				}
+				took := int64(time.Since(began))
+				requests.Add(1)
+				for old := worst.Load(); took > old && !worst.CompareAndSwap(old, took); old = worst.Load() {
+				}
+				select {
+				case <-ended:
+					return nil
+				case <-time.After(20 * time.Millisecond):
+				}
+			}
+		})
+	}
+	loop(func() error { return smallRoundTrip(persistent) })
+	loop(func() error {
+		c, err := n.openTunnel(h)
+		if err != nil {
+			return err
+		}
+		return errors.Join(smallRoundTrip(c), c.Close())
+	})
+	return func() (int64, time.Duration) {
+		close(ended)
+		if err := g.Wait(); err != nil {
+			t.Errorf("a bystander: %v", err)
+		}
+		return requests.Load(), time.Duration(worst.Load())
+	}
+}
+
+// ask sends a small request and takes the answer.
+func smallRoundTrip(c message.Conn) error {
+	if _, err := io.WriteString(c, "GET /small HTTP/1.1\r\nHost: helloworld\r\n\r\n"); err != nil {
+		return err
+	}
+	return readSmallResponse(c)
+}
+
+// answered takes a small answer. It waits for it as long as anything may take.
+func readSmallResponse(c message.Conn) error {
+	late := time.AfterFunc(6*defaultTimeout, func() { c.Reset(message.Cancel) })
+	defer late.Stop()
+	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 512), nil)
+	if err != nil {
+		return err
+	}
+	body, err := io.ReadAll(resp.Body)
+	if err == nil && (resp.StatusCode != http.StatusOK || string(body) != "small") {
+		err = fmt.Errorf("answer %d %q", resp.StatusCode, body)
+	}
+	return errors.Join(err, resp.Body.Close())
+}
+
+// pattern is what bodies are made of; its length is no multiple of any buffer's.
+var bodyPattern = func() []byte {
+	b := make([]byte, 65_521)
+	for i := range b {
+		b[i] = byte(i*7 + i>>8)
+	}
+	return b
+}()
+
+// begin sends the head of a request with a body's length, whichever way the body goes.
+func beginLargeTransfer(c io.Writer, path string) error {
+	method := "GET"
+	length := ""
+	if path != "/download" && path != "/slow-download" {
+		method, length = "POST", fmt.Sprintf("Content-Length: %d\r\n", largeBodySize)
+	}
+	_, err := fmt.Fprintf(c, "%s %s HTTP/1.1\r\nHost: helloworld\r\n%s\r\n", method, path, length)
+	return err
+}
+
+// transfer sends or takes a whole body, or both at once, and compares what comes.
+func transferLargeBody(c message.Conn, path string) error {
+	if err := beginLargeTransfer(c, path); err != nil {
+		return err
+	}
+	sent := make(chan error, 1)
+	go func() {
+		if path == "/download" {
+			sent <- nil
+			return
+		}
+		sent <- writePattern(c)
+	}()
+	resp, err := http.ReadResponse(bufio.NewReaderSize(c, 64<<10), nil)
+	if err != nil {
+		return err
+	}
+	if path == "/upload" {
+		body, readErr := io.ReadAll(resp.Body)
+		if string(body) != strconv.Itoa(largeBodySize) {
+			err = fmt.Errorf("the pod got %q bytes", body)
+		}
+		err = errors.Join(err, readErr)
+	} else {
+		err = readPattern(resp.Body)
+	}
+	return errors.Join(err, <-sent, resp.Body.Close())
+}
+
+func writePattern(w io.Writer) error {
+	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
+		if _, err := w.Write(bodyPattern[:min(left, len(bodyPattern))]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func readPattern(r io.Reader) error {
+	buf := make([]byte, len(bodyPattern))
+	for left := largeBodySize; left > 0; left -= len(bodyPattern) {
+		p := buf[:min(left, len(buf))]
+		if _, err := io.ReadFull(r, p); err != nil {
+			return fmt.Errorf("%d bytes before the end: %w", left, err)
+		}
+		if !bytes.Equal(p, bodyPattern[:len(p)]) {
+			return fmt.Errorf("other bytes than were sent, %d before the end", left)
+		}
+	}
+	return nil
+}
+
+// pageLength is an answer of a usual size.
+const pageLength = 50_000
+
+// edgeApp is the application in the pod.
+func transferApp(t *testing.T) func(net.Conn) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("/small", func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body) // what fails here the client sees
+		_, _ = io.WriteString(w, "small")
+	})
+	mux.HandleFunc("/page", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(pageLength))
+		_, _ = w.Write(bodyPattern[:pageLength]) // as above
+	})
+	mux.HandleFunc("/download", func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
+		_ = writePattern(w)
+	})
+	mux.HandleFunc("/upload", func(w http.ResponseWriter, r *http.Request) {
+		if err := readPattern(r.Body); err != nil {
+			_, _ = io.WriteString(w, err.Error())
+			return
+		}
+		_, _ = io.WriteString(w, strconv.Itoa(largeBodySize))
+	})
+	mux.HandleFunc("/echo", func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).EnableFullDuplex() // else the client sees that nothing comes back
+		w.Header().Set("Content-Length", strconv.Itoa(largeBodySize))
+		_, _ = io.Copy(w, r.Body)
+	})
+	mux.HandleFunc("/swallow", func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
+	mux.HandleFunc("/slow-download", func(w http.ResponseWriter, _ *http.Request) {
+		// The body must outlast the test, however slow the machine is.
+		w.Header().Set("Content-Length", strconv.Itoa(100*largeBodySize))
+		for {
+			if _, err := w.Write(bodyPattern[:slowChunkSize]); err != nil {
+				return
+			}
+			time.Sleep(slowPause)
+		}
+	})
+	mux.HandleFunc("/slow-upload", func(_ http.ResponseWriter, r *http.Request) {
+		buf := make([]byte, slowChunkSize)
+		for {
+			if _, err := r.Body.Read(buf); err != nil {
+				return
+			}
+			time.Sleep(slowPause)
+		}
+	})
+	return appFromHandler(t, mux)
+}
+
+// served makes an application of a handler.
+func appFromHandler(t *testing.T, h http.Handler) func(net.Conn) {
+	l := &chanListener{conns: make(chan net.Conn), closed: make(chan struct{})}
+	server := &http.Server{Handler: h, ReadHeaderTimeout: time.Minute}
+	done := make(chan struct{})
+	go func() { defer close(done); _ = server.Serve(l) }() // ends with Close
+	t.Cleanup(func() { _ = server.Close(); <-done })
+	return l.deliver
+}
+
+// handed is a listener for connections that come from elsewhere.
+type chanListener struct {
+	conns  chan net.Conn
+	closed chan struct{}
+}
+
+func (l *chanListener) deliver(c net.Conn) {
+	select {
+	case l.conns <- c:
+	case <-l.closed:
+		_ = c.Close() // the test is over
+	}
+}
+
+func (l *chanListener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *chanListener) Close() error   { close(l.closed); return nil }
+func (l *chanListener) Addr() net.Addr { return &net.TCPAddr{} }

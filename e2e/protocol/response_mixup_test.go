@@ -1,0 +1,149 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+)
+
+// Clients leave when they like, pods answer before they have read the question, or break off; and whoever gets an answer gets his own.
+func TestResponsesAreNeverMixedUp(t *testing.T) {
+	n := startEnv(t, waypointSubject(t), "127.11.57", func(c net.Conn) {
+		l := &singleConnListener{conns: make(chan net.Conn, 1)}
+		l.conns <- c
+		_ = (&http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(serveErratically)}).Serve(l) // ends with the process, as l does
+	})
+	stopBystander := startBystander(t, n)
+	addr := n.startForwarder().String()
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return (&net.Dialer{}).DialContext(ctx, network, addr)
+	}
+	var requests, complete atomic.Int64
+	var all sync.WaitGroup
+	for i := range 16 {
+		var rt http.RoundTripper = &http.Transport{DialContext: dial, DisableCompression: true, ExpectContinueTimeout: time.Millisecond}
+		if i%2 == 0 {
+			rt = &http2.Transport{AllowHTTP: true, DisableCompression: true, DialTLSContext: func(ctx context.Context, network, addr string, _ *tls.Config) (net.Conn, error) {
+				return dial(ctx, network, addr)
+			}}
+		}
+		for range 2 {
+			all.Go(func() {
+				for end := time.Now().Add(2 * time.Second); time.Now().Before(end); {
+					id := strconv.FormatInt(requests.Add(1), 10)
+					ok, err := sendErraticRequest(t.Context(), rt, id)
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					if ok {
+						complete.Add(1)
+					}
+				}
+			})
+		}
+	}
+	all.Wait()
+	stopBystander(t)
+	t.Logf("%d of %d answers were whole", complete.Load(), requests.Load())
+	if complete.Load() == 0 {
+		t.Error("no answer was whole")
+	}
+}
+
+// askMoody makes a request, which it may give up at any time; ok: the answer was whole. An answer to somebody else is an error.
+func sendErraticRequest(ctx context.Context, rt http.RoundTripper, id string) (ok bool, err error) {
+	if rand.IntN(3) > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Duration(rand.IntN(8000))*time.Microsecond)
+		defer cancel()
+	}
+	var body io.Reader
+	method := http.MethodGet
+	switch rand.IntN(4) {
+	case 0:
+		method, body = http.MethodPost, strings.NewReader(strings.Repeat("b", rand.IntN(200_000)))
+	case 1:
+		method, body = http.MethodPut, io.MultiReader(strings.NewReader(strings.Repeat("c", rand.IntN(100_000)))) // in chunks
+	case 2:
+		method = http.MethodHead
+	}
+	req, err := http.NewRequestWithContext(ctx, method, "http://a/"+id, body)
+	if err != nil {
+		return false, err
+	}
+	req.Header.Set("X-Id", id)
+	if body != nil && rand.IntN(3) == 0 {
+		req.Header.Set("Expect", "100-continue")
+	}
+	resp, err := rt.RoundTrip(req)
+	if err != nil {
+		return false, nil //nolint:nilerr // given up, or broken off
+	}
+	defer func() { _ = resp.Body.Close() }() // who leaves early does not read it
+	if resp.StatusCode >= 500 {
+		return false, nil
+	}
+	if got := resp.Header.Get("X-Id"); got != id {
+		return false, fmt.Errorf("request %s got the answer to %q: %v", id, got, resp)
+	}
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		return false, nil //nolint:nilerr // as above
+	}
+	if rest := strings.ReplaceAll(string(b), id+" ", ""); rest != "" {
+		return false, fmt.Errorf("request %s got another's body: %.100q", id, rest)
+	}
+	return true, nil
+}
+
+// moody answers in one of many ways.
+func serveErratically(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/bystander" {
+		_, _ = io.WriteString(w, "hello\n") // who has gone needs no answer
+		return
+	}
+	id := r.Header.Get("X-Id")
+	w.Header().Set("X-Id", id)
+	if rand.IntN(2) == 0 {
+		_, _ = io.CopyN(io.Discard, r.Body, rand.Int64N(200_000))
+	}
+	switch rand.IntN(9) {
+	case 0:
+		w.WriteHeader(http.StatusNoContent)
+		return
+	case 1:
+		w.WriteHeader(http.StatusNotModified)
+		return
+	case 2:
+		w.WriteHeader(http.StatusEarlyHints)
+	case 3:
+		time.Sleep(time.Duration(rand.IntN(5000)) * time.Microsecond)
+	case 4:
+		w.Header().Set("Connection", "close")
+	case 5:
+		panic(http.ErrAbortHandler)
+	}
+	text := strings.Repeat(id+" ", rand.IntN(20_000))
+	if rand.IntN(2) == 0 {
+		w.Header().Set("Content-Length", strconv.Itoa(len(text)))
+	}
+	half := rand.IntN(len(text) + 1)
+	_, _ = io.WriteString(w, text[:half])
+	if rand.IntN(6) == 0 {
+		panic(http.ErrAbortHandler)
+	}
+	_, _ = io.WriteString(w, text[half:])
+}

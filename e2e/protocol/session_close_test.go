@@ -1,0 +1,116 @@
+package protocol
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+var fullSize = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
+
+// lateEnd is how long after the last byte the end of a session may come.
+const maxCloseDelay = 100 * time.Millisecond
+
+// A session's end comes behind its last byte, and not with the next thing that a ztunnel has to say, which may be a PING ten seconds later:
+// through a TCP port, and after an upgrade to another protocol.
+func TestSessionClosesAfterLastByte(t *testing.T) {
+	sessions, size := 30, 3<<20
+	if *fullSize {
+		sessions, size = 50, 100_000_000
+	}
+	for name, tc := range map[string]struct {
+		network        string
+		port           testmesh.Port
+		app            func(net.Conn)
+		upgradeRequest string
+	}{
+		"TCP":       {"127.11.59", testmesh.TCP, echoApp, ""},
+		"WebSocket": {"127.11.60", testmesh.HTTP, upgradeEchoApp, "GET /ws HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var connections atomic.Int64
+			n := startEnvWithPort(t, waypointSubject(t), tc.network, tc.port, func(addr string, config *tls.Config) {
+				startStrictPod(t, addr, config, &connections, tc.app)
+			}, removeRBACFilters)
+			c := n.dialHBONE()
+			worst := time.Duration(0)
+			for i := range sessions {
+				s, err := c.Connect(n.config.Authority())
+				testutil.NoError(t, err)
+				late, err := runEchoSession(s, tc.upgradeRequest, size)
+				testutil.NoError(t, err)
+				if worst = max(worst, late); late > maxCloseDelay {
+					t.Errorf("the end of session %d came %v after the last byte", i, late)
+				}
+			}
+			if err := c.Err(); err != nil {
+				t.Error("the HBONE connection has ended:", err)
+			}
+			t.Logf("%d sessions of %d bytes: the latest end came %v after the last byte", sessions, size, worst)
+		})
+	}
+}
+
+func echoApp(c net.Conn) {
+	_, _ = io.Copy(struct{ io.Writer }{c}, struct{ io.Reader }{c}) // what is missing the client sees
+	_ = c.Close()
+}
+
+// upgraded agrees to another protocol, in which it is an echo.
+func upgradeEchoApp(c net.Conn) {
+	r := bufio.NewReader(c)
+	if _, err := http.ReadRequest(r); err != nil {
+		_ = c.Close()
+		return
+	}
+	_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n") // as in echo
+	_, _ = io.Copy(struct{ io.Writer }{c}, r)
+	_ = c.Close()
+}
+
+// session sends size bytes to an echo, ends its side and takes them back. It tells how long after the last byte the end has come.
+func runEchoSession(s *hbonepeer.Stream, upgradeRequest string, size int) (late time.Duration, err error) {
+	stuck := time.AfterFunc(6*defaultTimeout+time.Duration(size)*10*time.Microsecond, func() { s.Reset(http2.ErrCodeCancel) })
+	defer stuck.Stop()
+	r := bufio.NewReaderSize(s, 64<<10)
+	if upgradeRequest != "" {
+		if _, err := io.WriteString(s, upgradeRequest); err != nil {
+			return 0, err
+		}
+		if a, err := http.ReadResponse(r, nil); err != nil || a.StatusCode != http.StatusSwitchingProtocols { //nolint:bodyclose // it has none
+			return 0, fmt.Errorf("no upgrade: %v, %w", a, err)
+		}
+	}
+	sent := make(chan error, 1)
+	go func() {
+		for left := size; left > 0; left -= len(bodyPattern) {
+			if _, err := s.Write(bodyPattern[:min(left, len(bodyPattern))]); err != nil {
+				sent <- err
+				return
+			}
+		}
+		sent <- s.CloseWrite()
+	}()
+	if _, err := io.CopyN(io.Discard, r, int64(size)); err != nil {
+		return 0, err
+	}
+	last := time.Now()
+	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
+		return 0, fmt.Errorf("behind the last byte: %w", err)
+	}
+	return time.Since(last), <-sent
+}

@@ -1,0 +1,152 @@
+package extendtest_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/extend/extendtest"
+)
+
+// Endpoints in trouble. Those that wait do so until the waypoint gives up.
+var (
+	unresponsiveEndpoint = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	stallingEndpoint     = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		writePartialResponse(w)
+		<-r.Context().Done()
+	})
+	abortingEndpoint = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		writePartialResponse(w)
+		panic(http.ErrAbortHandler)
+	})
+)
+
+func writePartialResponse(w http.ResponseWriter) {
+	_, _ = io.WriteString(w, "half")
+	_ = http.NewResponseController(w).Flush()
+}
+
+const shortTimeout = 50 * time.Millisecond
+
+func timeoutHandlerExtension(d time.Duration) extend.Extension {
+	return extensionFromMiddleware(func(next http.Handler) http.Handler { return http.TimeoutHandler(next, d, "too late") })
+}
+
+// deadline gives next a context that ends soon, and a ResponseWriter of its own if there is one.
+func deadlineExtension(wrapWriter bool) extend.Extension {
+	return extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), shortTimeout)
+		defer cancel()
+		if wrapWriter {
+			w = uppercaseWriter{w}
+		}
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}
+
+// impatient asks next on a goroutine that recovers from nothing, and does not wait for long.
+var earlyReturnExtension = extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+	go next.ServeHTTP(httptest.NewRecorder(), r)
+	time.Sleep(shortTimeout)
+	http.Error(w, "not today", http.StatusTeapot)
+})
+
+// broken stands for the status where the client sees the answer, or the connection, end before its end.
+const statusAborted = 0
+
+// get sends a GET, and returns what the client has got.
+func sendGet(h http.Handler) (status int, body string) {
+	defer func() {
+		if v := recover(); v != nil && v != http.ErrAbortHandler { //nolint:errorlint // the very value
+			panic(v)
+		}
+	}()
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "http://shop.test/", nil))
+	return w.Code, w.Body.String()
+}
+
+// Timeouts of a middleware hold, and no part of an answer is ever taken for the whole.
+func TestMiddlewareTimeoutsAndAborts(t *testing.T) {
+	for name, c := range map[string]struct {
+		e        extend.Extension
+		endpoint http.Handler
+		status   int
+		body     string // a part of it
+	}{
+		"http.TimeoutHandler, in time":                  {timeoutHandlerExtension(time.Minute), echoEndpoint, 201, "GET shop.test"},
+		"http.TimeoutHandler, no answer":                {timeoutHandlerExtension(shortTimeout), unresponsiveEndpoint, 503, "too late"},
+		"http.TimeoutHandler, half an answer":           {timeoutHandlerExtension(shortTimeout), stallingEndpoint, 503, "too late"},
+		"http.TimeoutHandler, an answer that is cut":    {timeoutHandlerExtension(time.Minute), abortingEndpoint, 502, ""},
+		"a deadline, no answer":                         {deadlineExtension(false), unresponsiveEndpoint, 504, "upstream request timeout"},
+		"a deadline and its own writer, no answer":      {deadlineExtension(true), unresponsiveEndpoint, 504, "UPSTREAM REQUEST TIMEOUT"},
+		"a goroutine of its own, no answer":             {earlyReturnExtension, unresponsiveEndpoint, 418, "not today"},
+		"a goroutine of its own, half an answer":        {earlyReturnExtension, stallingEndpoint, 418, "not today"},
+		"its own writer, and an answer that is cut off": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) { next.ServeHTTP(uppercaseWriter{w}, r) }), abortingEndpoint, statusAborted, ""},
+		"recovers from everything, and an answer that is cut off": {extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			defer func() { _ = recover() }()
+			next.ServeHTTP(uppercaseWriter{w}, r)
+		}), abortingEndpoint, statusAborted, ""},
+		"aborts": {extensionFromFunc(func(http.Handler, http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), echoEndpoint, statusAborted, ""},
+		"an answer of its own that is too long": {extensionFromFunc(func(_ http.Handler, w http.ResponseWriter, _ *http.Request) {
+			for range 1025 {
+				_, _ = w.Write(make([]byte, 1<<10))
+			}
+		}), echoEndpoint, 500, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			h := extendtest.Handler(t, c.e, "", c.endpoint)
+			for range 3 { // the next request finds nothing of it
+				if status, body := sendGet(h); status != c.status || !strings.Contains(body, c.body) {
+					t.Errorf("%d %.40q, want %d %q", status, body, c.status, c.body)
+				}
+			}
+		})
+	}
+}
+
+// The time may be over at any moment of a request. The client gets the one answer or the other, whole.
+func TestTimeoutRaceYieldsCompleteResponse(t *testing.T) {
+	whole := strings.Repeat("x", 100<<10)
+	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		d, _ := time.ParseDuration(r.Header.Get("Limit"))
+		http.TimeoutHandler(next, d, "too late").ServeHTTP(w, r)
+	}), "", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, whole) }))
+	var all sync.WaitGroup
+	for range 4 {
+		all.Go(func() {
+			for i := range 100 {
+				w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://shop.test/", nil)
+				r.Header.Set("Limit", (time.Duration(i*i) * time.Microsecond).String())
+				h.ServeHTTP(w, r)
+				if body := w.Body.String(); w.Code == http.StatusOK && body != whole || w.Code != http.StatusOK && w.Code < http.StatusBadGateway {
+					t.Errorf("%d with %d bytes", w.Code, len(body))
+				}
+			}
+		})
+	}
+	all.Wait()
+}
+
+// Who reads the request's body after next has sent it on gets an error, and not the answer's.
+func TestReadingBodyAfterNextFails(t *testing.T) {
+	read := make(chan error, 1)
+	h := extendtest.Handler(t, extensionFromFunc(func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		next.ServeHTTP(uppercaseWriter{w}, r)
+		_, err := io.ReadAll(r.Body)
+		read <- err
+	}), "", echoEndpoint)
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "http://shop.test/", strings.NewReader("hello")))
+	if err := <-read; !errors.Is(err, http.ErrBodyReadAfterClose) || !strings.Contains(w.Body.String(), "HELLO") {
+		t.Errorf("%v, and the client got %q", err, w.Body)
+	}
+}

@@ -1,0 +1,113 @@
+package authzcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+// logs is the flags that say how to read access logs.
+type logFlags struct {
+	format string
+	fields map[string]string
+}
+
+func (l *logFlags) register(c *cobra.Command) {
+	c.Flags().StringVar(&l.format, "format", "", "format string of a text log, as in MeshConfig's accessLogFormat "+
+		"(default: Istio's default format)")
+	c.Flags().StringToStringVar(&l.fields, "field", nil, "key of a field in a JSON log, such as host=my_authority; "+
+		"fields are method, path, host, identity, address, destination, cluster and status")
+}
+
+// read reads all logs, and hands on their entries.
+func (l *logFlags) readLogs(c *cobra.Command, files []string, handle func(*traffic.Entry) error) (*traffic.Stats, error) {
+	r, err := traffic.NewReader(traffic.Options{Format: l.format, Fields: l.fields})
+	if err != nil {
+		return nil, err
+	}
+	for _, file := range files {
+		if err := l.readLogFile(c, r, file, handle); err != nil {
+			return nil, err
+		}
+	}
+	if r.Stats.Entries == 0 {
+		return nil, noEntriesError(&r.Stats)
+	}
+	return &r.Stats, nil
+}
+
+func (l *logFlags) readLogFile(c *cobra.Command, r *traffic.Reader, file string, handle func(*traffic.Entry) error) error {
+	name, log := "standard input", c.InOrStdin()
+	if file != "-" {
+		f, err := os.Open(file)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = f.Close() }() // it was only read
+		name, log = file, io.Reader(f)
+	}
+	var firstErr error
+	err := r.Read(name, log, func(e *traffic.Entry) {
+		if firstErr == nil {
+			firstErr = handle(e)
+		}
+	})
+	return errors.Join(firstErr, err)
+}
+
+func noEntriesError(s *traffic.Stats) error {
+	if s.Lines == 0 && len(s.Windows) > 0 {
+		return errors.New("no calls were observed")
+	}
+	if s.Lines == 0 {
+		return errors.New("the log is empty")
+	}
+	text := fmt.Sprintf("none of the %d lines could be parsed as an access log entry", s.Lines)
+	for _, x := range s.UnparsedExamples {
+		text += fmt.Sprintf("\n  %s:%d: %s", x.File, x.Line, strconv.Quote(x.Text))
+	}
+	return errors.New(text + "\nFor a text log, pass MeshConfig's accessLogFormat with --format. For a JSON log, map " +
+		"its keys with --field")
+}
+
+// told says on standard error what of the logs was not read, and how the rest was.
+func writeLogWarnings(w io.Writer, s *traffic.Stats) {
+	if len(s.JSONFieldNames) > 0 {
+		fmt.Fprintf(w, "note: in the log, %s\n", strings.Join(s.JSONFieldNames, ", "))
+	}
+	if s.ReroutedRequests > 0 {
+		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, "+
+			"the policies of the called Service apply\n", s.ReroutedRequests)
+	}
+	if s.ProxyLogLines > 0 {
+		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n", s.ProxyLogLines)
+	}
+	if s.UnparsedLines > 0 {
+		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.UnparsedLines, s.Lines)
+		for _, x := range s.UnparsedExamples {
+			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
+		}
+	}
+	for _, window := range s.Windows {
+		writeWindowWarnings(w, window)
+	}
+	for _, name := range s.TruncatedFiles {
+		fmt.Fprintf(w, "warning: %s is truncated; only the entries up to the truncation were read\n", name)
+	}
+}
+
+// printable quotes text of a log that a terminal would not show as it is.
+func quoteIfUnprintable(s string) string {
+	if strings.ContainsFunc(s, func(c rune) bool { return !unicode.IsPrint(c) }) {
+		return strconv.Quote(s)
+	}
+	return s
+}

@@ -1,0 +1,246 @@
+package authzcmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
+)
+
+// Whoever is asked, the verdict is one: check, a case of test, replay of the request's log line, diff with the mesh before its last policy, the library,
+// and a Go program that the policies guard.
+func TestAllSubcommandsAgreeOnDecision(t *testing.T) {
+	dir := t.TempDir()
+	counts := map[string]int{}
+	for seed := range uint64(1200) {
+		text, q := meshgen.RandomMesh(seed)
+		m := consistencyCase{t: t, seed: seed, dir: dir, text: text, request: q, portIsKnown: true}
+		m.file = m.writeInput("mesh.yaml", text)
+		check, code := runForResult(t, append([]string{"authz", "check", "-o", "json"}, checkFlags(m.file, q)...))
+		if code == exitError && check.Decision == "" {
+			continue // the question has no answer here, such as what it is for
+		}
+		m.want = check.Decision
+		if m.request.For == "" {
+			m.request.For = check.Target.Target
+		}
+		counts[m.want]++
+		m.verifyLibrary()
+		if m.verifyPolicyFile(check) {
+			counts["program"]++
+		}
+		m.verifyTestCommand()
+		if m.verifyReplay() {
+			counts["replay"]++
+		}
+		if m.verifyDiff() {
+			counts["diff"]++
+		}
+		if t.Failed() {
+			t.FailNow()
+		}
+	}
+	for _, kind := range []string{"ALLOW", "DENY", "DEPENDS", "replay", "diff", "program"} {
+		if counts[kind] < 15 {
+			t.Errorf("%v: the test says little", counts)
+		}
+	}
+}
+
+type consistencyCase struct {
+	t                     *testing.T
+	seed                  uint64
+	dir, text, file, want string
+	request               meshgen.TargetedQuery
+	portIsKnown           bool // it is clear which port of the Service is asked for, or the input does not have it
+}
+
+func (m *consistencyCase) writeInput(name, text string) string {
+	file := filepath.Join(m.dir, name)
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		m.t.Fatal(err)
+	}
+	return file
+}
+
+func (m *consistencyCase) reportMismatch(format string, args ...any) {
+	m.t.Errorf("seed %d: check says %s, %s\nwaypoint authz check %s --for %s\n%s", m.seed, m.want, fmt.Sprintf(format, args...), m.request.ShellArgs(), m.request.For, m.text)
+}
+
+func (m *consistencyCase) verifyLibrary() {
+	set, err := manifest.Load([]string{m.file}, manifest.Options{})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop", Name: strings.TrimPrefix(m.request.For, "Service/shop/")}); s != nil {
+		m.portIsKnown = m.request.Port == 0 && len(s.Ports) == 1 || slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.request.Port })
+	}
+	judge := proxypath.Evaluator{Set: set, PathOptions: pathnorm.Base}
+	answer, err := judge.Evaluate(proxypath.Options{TargetOptions: manifest.TargetOptions{For: m.request.For}}, &m.request.Query)
+	if err != nil {
+		m.reportMismatch("the library %v", err)
+		return
+	}
+	if got, _ := answer.Decision(); string(got) != m.want {
+		m.reportMismatch("the library %s", got)
+	}
+}
+
+// program guards a Go program in the place of the Service's pods by the same policies, where these have sidecars and no waypoint before them.
+func (m *consistencyCase) verifyPolicyFile(check *checkResult) bool {
+	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
+	if !ok || check.DecidedBy == nil || check.DecidedBy.Kind != "sidecar" || check.DecidedBy.Client != m.request.Identity() || len(check.Possibilities) > 0 || m.request.Claims != nil ||
+		strings.Contains(m.text, "VirtualService") {
+		return false
+	}
+	var policies []string // that sidecars look at
+	for object := range strings.SplitSeq(m.text, "---\n") {
+		if strings.Contains(object, "kind: AuthorizationPolicy") && !strings.Contains(object, "targetRefs") {
+			policies = append(policies, object)
+		}
+	}
+	if policies == nil {
+		return false
+	}
+	set, err := manifest.Load([]string{m.file}, manifest.Options{})
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	options := policyfile.Options{For: m.request.For, Labels: map[string]string{"app": name}, Log: slog.New(slog.DiscardHandler)}
+	for _, w := range set.Workloads("shop") {
+		if w.Labels["app"] == name {
+			options.Labels = w.Labels
+		}
+	}
+	allowed := true
+	chain, err := options.Parse(strings.Join(policies, "---\n"))
+	switch {
+	case err == nil:
+		q := m.request.Query
+		q.Port, q.TCP = check.Request.Port, check.Target.Protocol == "TCP"
+		r, err := q.Request(pathnorm.Base)
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		allowed = chain.Decide(r).Allowed
+	case !strings.Contains(err.Error(), "is for "+m.request.For): // none of them, which a program has to know
+		m.reportMismatch("and policyfile %v", err)
+	}
+	if allowed != (m.want == "ALLOW") {
+		m.reportMismatch("and a program that is guarded by the policies allows it: %v", allowed)
+	}
+	return true
+}
+
+func (m *consistencyCase) verifyTestCommand() {
+	from := map[string]any{"source": m.request.Source}
+	if m.request.SourceIP.IsValid() {
+		from["sourceIp"] = m.request.SourceIP.String()
+	}
+	if m.request.Claims != nil {
+		from["jwt"] = m.request.Claims
+	}
+	to := map[string]any{"method": m.request.Method, "path": m.request.Path}
+	if m.request.Port != 0 {
+		to["port"] = m.request.Port
+	}
+	for _, expect := range []string{"allow", "deny"} {
+		cases, err := json.Marshal(map[string]any{"cases": []any{map[string]any{
+			"name": "it", "for": m.request.For, "from": from, "to": to, "expect": expect,
+		}}})
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		out, code := runForStdout(m.t, "test", "-f", m.file, m.writeInput("cases.yaml", string(cases)))
+		if passed := code == exitOK; passed != (strings.EqualFold(expect, m.want)) || code == exitError {
+			m.reportMismatch("and a test that expects %s ends with %d: %s", expect, code, out)
+		}
+	}
+}
+
+// replay asks for the line that a proxy would have logged. A log has no tokens, and less than check knows may leave the answer open, but never turn it round.
+func (m *consistencyCase) verifyReplay() bool {
+	name, ok := strings.CutPrefix(m.request.For, "Service/shop/")
+	if !ok || m.request.Claims != nil {
+		return false
+	}
+	port := ""
+	if m.request.Port != 0 {
+		port = strconv.Itoa(int(m.request.Port))
+	}
+	line := map[string]any{"method": m.request.Method, "path": m.request.Path, "response_code": 200, "upstream_cluster": "inbound-vip|" + port + "|http|" + name + ".shop.svc.cluster.local", "downstream_peer_uri_san": m.request.Identity(), "authority": ""}
+	if m.request.SourceIP.IsValid() {
+		line["downstream_remote_address"] = m.request.SourceIP.String() + ":4000"
+	}
+	log, err := json.Marshal(line)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	out, code := runForStdout(m.t, "replay", "-o", "json", "-f", m.file, m.writeInput("access.log", string(log)))
+	var got struct{ Allowed, Denied, Unknown int }
+	if err := json.Unmarshal([]byte(out), &got); err != nil {
+		m.reportMismatch("and replay ends with %d: %s", code, out)
+		return true
+	}
+	switch {
+	case got.Allowed == 1 && m.want != "ALLOW", got.Denied == 1 && m.want != "DENY", got.Allowed+got.Denied+got.Unknown != 1,
+		got.Unknown == 1 && m.want != "DEPENDS" && m.request.Port != 0 && !strings.Contains(m.text, "requestPrincipals") && !strings.Contains(m.text, "ipBlocks"):
+		m.reportMismatch("and replay %s", out)
+	}
+	return true
+}
+
+// diff compares with the same mesh without its last policy. If check's verdict is another there, it finds something, and what it finds is so.
+func (m *consistencyCase) verifyDiff() bool {
+	cut := strings.LastIndex(m.text, "---\n")
+	if !strings.Contains(m.text[:cut], "kind: AuthorizationPolicy") {
+		return false
+	}
+	before := m.writeInput("before.yaml", m.text[:cut])
+	previous, _ := runForResult(m.t, append([]string{"authz", "check", "-o", "json"}, checkFlags(before, m.request)...))
+	if previous.Decision == "" {
+		return false // without the policy nothing tells what is called
+	}
+	out, code := runForStdout(m.t, "diff", "-o", "json", "--limit", "500", "--for", m.request.For, before, m.file)
+	var got struct {
+		Differences []struct {
+			Changes []struct {
+				Before, After struct{ Verdict string }
+				Flags         []string
+			}
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &got); err != nil {
+		m.reportMismatch("and diff ends with %d: %s", code, out)
+		return true
+	}
+	changes := 0
+	for _, d := range got.Differences {
+		for _, c := range d.Changes {
+			changes++
+			for file, want := range map[string]string{before: c.Before.Verdict, m.file: c.After.Verdict} {
+				r, _ := runForResult(m.t, append([]string{"authz", "check", "-o", "json", "-f", file, "--for", m.request.For}, c.Flags...))
+				if decision := map[string]string{"ALLOW": "ALLOWED", "DENY": "DENIED", "DEPENDS": "DEPENDS"}[r.Decision]; decision != want {
+					m.reportMismatch("and of %v diff says %s where check says %s", c.Flags, want, decision)
+				}
+			}
+		}
+	}
+	if changes == 0 && m.portIsKnown && m.want != previous.Decision && !strings.Contains(m.request.Source, "ingressgateway") { // of which the input has nothing
+
+		m.reportMismatch("before the last policy %s, and diff finds no change: %s", previous.Decision, out)
+	}
+	return true
+}

@@ -1,0 +1,100 @@
+package authzcmd
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// run executes waypoint authz, and returns what it prints.
+func mustRunAuthz(t *testing.T, stdin []byte, args ...string) []byte {
+	t.Helper()
+	root := &cobra.Command{Use: "waypoint", SilenceUsage: true, SilenceErrors: true}
+	root.AddCommand(Command())
+	var out, notes bytes.Buffer
+	root.SetIn(bytes.NewReader(stdin))
+	root.SetOut(&out)
+	root.SetErr(&notes)
+	root.SetArgs(append([]string{"authz"}, args...))
+	if err := root.Execute(); err != nil {
+		t.Fatalf("%v: %v\n%s", args, err, notes.Bytes())
+	}
+	return out.Bytes()
+}
+
+// What istiod sent a waypoint becomes policies, these become filters, and those become the same policies again. The files are
+// istiod's own, as tests of other packages keep them.
+func TestConvertRoundTripsIstiodConfig(t *testing.T) {
+	const dir = "../../../waypoint/"
+	for _, file := range []string{dir + "admin/testdata/lds.json", dir + "config/testdata/lds.json"} {
+		set, err := manifest.Load([]string{file}, manifest.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		policies := 0
+		for i := range set.Chains {
+			for _, p := range decompile.Policies(rbacFilters(&set.Chains[i])) {
+				policies++
+				if p.Problem != "" {
+					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.Chains[i], p.Namespace, p.Name, p.Problem)
+				}
+			}
+		}
+		if policies == 0 {
+			t.Errorf("%s: no policies in it", file)
+		}
+		firstPolicies := mustRunAuthz(t, nil, "convert", "-f", file)
+		filters := mustRunAuthz(t, firstPolicies, "convert", "-f", "-")
+		recoveredYAML := mustRunAuthz(t, filters, "convert", "-f", "-")
+		if again := mustRunAuthz(t, recoveredYAML, "convert", "-f", "-"); !bytes.Equal(again, filters) {
+			t.Errorf("%s: filters\n%s\nand after one more round\n%s", file, filters, again)
+		}
+	}
+}
+
+func parseManifests(t *testing.T, text string) *manifest.Set {
+	t.Helper()
+	set, err := manifest.Read([]manifest.Source{{Name: "policy.yaml", Data: []byte(text)}}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return set
+}
+
+// Policies for pods come back from the filters of their sidecars: with the labels that convert knows, or with some to fill in.
+func TestConvertForSidecars(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "mesh.yaml")
+	if err := os.WriteFile(file, []byte(`apiVersion: v1
+kind: Namespace
+metadata: {name: shop, labels: {istio-injection: enabled}}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cart, namespace: shop}
+spec: {selector: {app: cart}, ports: [{name: http, port: 80}]}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read, namespace: shop}
+spec:
+  selector: {matchLabels: {app: cart}}
+  rules: [{to: [{operation: {methods: [GET]}}]}]
+`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	filters := mustRunAuthz(t, nil, "convert", "-f", file)
+	if recoveredYAML := string(mustRunAuthz(t, filters, "convert", "-f", "-")); !strings.Contains(recoveredYAML, "selector:\n    matchLabels:\n      app: cart\n") || strings.Contains(recoveredYAML, "targetRefs") {
+		t.Errorf("%s", recoveredYAML)
+	}
+	dump := `[{"name": "virtualInbound", "filter_chains": ` + strings.ReplaceAll(string(filters), "Pod/shop/app=cart", "0.0.0.0_80") + `}]`
+	if recoveredYAML := string(mustRunAuthz(t, []byte(dump), "convert", "-f", "-")); !strings.Contains(recoveredYAML, "<label of the pods>") {
+		t.Errorf("%s", recoveredYAML)
+	}
+}

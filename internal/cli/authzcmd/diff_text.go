@@ -1,0 +1,125 @@
+package authzcmd
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+)
+
+func (r *diffRun) writeText(w io.Writer, found []*targetDiff) {
+	changes, requests, truncated := 0, 0, false
+	edits := map[string]bool{} // whether it has an effect, for any target
+	var order []string
+	for _, d := range found {
+		if len(d.Changes) > 0 {
+			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
+		}
+		for i, c := range d.Changes {
+			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Result, c.After.Result, lint.EscapeControlChars(c.Witness.String()))
+			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.DecidedBy, c.After.DecidedBy)
+			fmt.Fprintf(w, "    %s\n", lint.EscapeControlChars(d.Commands[i]))
+		}
+		for _, e := range d.Edits {
+			description := fmt.Sprintf("%s/%s was %s", e.Namespace, e.Name, e.Kind)
+			if _, known := edits[description]; !known {
+				order = append(order, description)
+			}
+			edits[description] = edits[description] || e.HasEffect
+		}
+		changes, requests, truncated = changes+len(d.Changes), requests+d.Coverage.Requests, truncated || d.Coverage.Truncated
+	}
+	for _, description := range order {
+		if edits[description] {
+			fmt.Fprintln(w, description)
+		} else {
+			fmt.Fprintf(w, "%s, but the search found no request whose decision changes as a result\n", description)
+		}
+	}
+	notCompared := r.notComparedNotes(found)
+	for _, description := range notCompared {
+		fmt.Fprintln(w, description)
+	}
+	switch {
+	case changes == 0 && r.skipped.affectsResult():
+		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
+		return
+	case requests == 0 && len(notCompared) > 0:
+		fmt.Fprintln(w, "no other changes: all other policies are identical")
+		return
+	case requests == 0:
+		fmt.Fprintln(w, "no changes: the policies are identical")
+		return
+	case changes == 0:
+		fmt.Fprint(w, "no decision changes found")
+	case changes == 1:
+		fmt.Fprint(w, "1 decision change found")
+	default:
+		fmt.Fprintf(w, "%d decision changes found", changes)
+	}
+	fmt.Fprintf(w, " in %d generated requests (this is a search, not a proof)\n", requests)
+	if truncated {
+		fmt.Fprintln(w, "the search stopped at the request limit; raise it with --limit")
+	}
+}
+
+// notCompared says what has changed and cannot show in any verdict: policies that are for nothing that the inputs have, and the keys and issuers of tokens.
+func (r *diffRun) notComparedNotes(found []*targetDiff) []string {
+	compared := map[string]bool{}
+	for _, d := range found {
+		for _, e := range d.Edits {
+			compared[e.Namespace+"/"+e.Name] = true
+		}
+	}
+	out := append([]string{}, r.uncomparedTargets...)
+	for _, k := range r.skipped {
+		description := " is unchanged and was not evaluated, but may affect the result: it "
+		if k.Changed {
+			description = " changed, but was not compared: it "
+		}
+		out = append(out, lint.EscapeControlChars(k.File+description+k.Reason))
+	}
+	policy := func(kind, name, cause string, before, after proto.Message) {
+		description := "changed"
+		switch {
+		case before == nil:
+			description = "added"
+		case after == nil:
+			description = "removed"
+		case proto.Equal(before, after):
+			return
+		}
+		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, description, cause))
+	}
+	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
+	for i, set := range r.sets {
+		for j := range set.Policies {
+			if p := &set.Policies[j]; !compared[p.Namespace+"/"+p.Name] {
+				policies[i][p.Namespace+"/"+p.Name] = p.Spec
+			}
+		}
+		for j := range set.Authentications {
+			a := &set.Authentications[j]
+			tokens[i][a.Namespace+"/"+a.Name] = a.Spec
+		}
+	}
+	for _, group := range []struct {
+		kind, cause string
+		sides       [2]map[string]proto.Message
+	}{
+		{"AuthorizationPolicy", "it is not enforced for any of the compared targets", policies},
+		{"RequestAuthentication", "token validation is outside the scope of diff", tokens},
+	} {
+		names := maps.Clone(group.sides[0])
+		maps.Copy(names, group.sides[1])
+		for _, name := range slices.Sorted(maps.Keys(names)) {
+			policy(group.kind, name, group.cause, group.sides[0][name], group.sides[1][name])
+		}
+	}
+	return out
+}

@@ -1,0 +1,198 @@
+package authzcmd
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// enforcement is who enforces a policy, and what is likely not meant.
+type enforcement struct {
+	Namespace        string     `json:"namespace"`
+	Name             string     `json:"name"`
+	File             string     `json:"file,omitempty"`
+	Line             int        `json:"line,omitempty"`
+	Enforcers        []enforcer `json:"by"`             // empty: nobody
+	OmittedEnforcers int        `json:"more,omitempty"` // that By does not list: a policy of a big mesh has thousands
+	// Unknown is what the answer depends on and the input does not have.
+	MissingInput []string  `json:"unknown,omitempty"`
+	Pitfalls     []pitfall `json:"traps,omitempty"`
+}
+
+type enforcer struct {
+	Kind     string `json:"kind"`   // waypoint, ztunnel, sidecar or gateway
+	Name     string `json:"name"`   // of the gateway, or of the workload whose ztunnel or sidecar it is
+	Protects string `json:"guards"` // what is protected
+	SeesHTTP bool   `json:"http"`   // it sees HTTP attributes
+}
+
+type pitfall struct {
+	ID    string `json:"id"`
+	Field string `json:"field,omitempty"`
+	Line  int    `json:"line,omitempty"`
+	Text  string `json:"text"`
+	Fix   string `json:"fix,omitempty"`
+}
+
+// enforcements asks for each policy of the input who enforces it.
+func (s *evalContext) enforcements() []enforcement {
+	mesh := s.set.Mesh
+	mesh.Policies = s.set.IstioPolicies()
+	if s.target != nil {
+		mesh.Version = s.target.Version
+	}
+	enforcementOf := mesh.Enforcements()
+	var out []enforcement
+	for i := range s.set.Policies {
+		p := &s.set.Policies[i]
+		place := p.PlaceOf("")
+		one := enforcement{Namespace: p.Namespace, Name: p.Name, File: place.File, Line: place.Line, Enforcers: []enforcer{}}
+		e := enforcementOf(&p.Policy)
+		for _, by := range e.By[:min(len(e.By), maxListedEnforcers)] {
+			one.Enforcers = append(one.Enforcers, enforcer{by.Enforcer.String(), by.Name.String(), by.Guards.String(), by.L7})
+		}
+		one.OmittedEnforcers = max(len(e.By)-maxListedEnforcers, 0)
+		for _, o := range e.Unknown {
+			one.MissingInput = append(one.MissingInput, missingInputName(o))
+		}
+		for _, t := range e.Traps {
+			one.Pitfalls = append(one.Pitfalls, pitfall{t.ID, t.Field, place.Line, t.Text, t.Fix})
+		}
+		out = append(out, one)
+	}
+	return out
+}
+
+// locate finds the lines of what the traps are about.
+func (e *enforcement) setPitfallLines(set *manifest.Set) {
+	for i := range e.Pitfalls {
+		if t := &e.Pitfalls[i]; t.Field != "" {
+			t.Line = set.Policy(e.Namespace, e.Name).PlaceOf("spec." + t.Field).Line
+		}
+	}
+}
+
+// manyEnforcers is how many are listed of a policy for all of a mesh.
+const maxListedEnforcers = 100
+
+// unknownName is an object, or the workloads of a namespace.
+func missingInputName(o istio.Object) string {
+	switch {
+	case o.Name == "" && o.Namespace == "":
+		return "the workloads of the mesh"
+	case o.Name == "":
+		return "the workloads of namespace " + o.Namespace
+	}
+	return o.String()
+}
+
+// writeEnforcement says who enforces the policies, save for those that have nothing to do with the target and are in order.
+func writeEnforcement(w io.Writer, r *checkResult, set *manifest.Set) {
+	others := map[string]bool{}
+	for _, n := range r.NotEnforced {
+		if isForOtherTarget(n.Reason) {
+			others[n.Namespace+"/"+n.Name] = true
+		}
+	}
+	withPitfalls := 0
+	title := "\nWhere each policy is enforced\n"
+	unknown := unknownEnforcements{}
+	for i := range r.Enforcement {
+		e := &r.Enforcement[i]
+		if other := others[e.Namespace+"/"+e.Name]; other && len(e.Pitfalls) == 0 || unknown.addIfUnknown(e) {
+			continue
+		} else if other {
+			if withPitfalls++; withPitfalls > 4*maxListedItems {
+				continue
+			}
+		}
+		fmt.Fprintf(w, "%s  %s/%s (%s): %s\n", title, e.Namespace, e.Name, manifest.Place{File: e.File, Line: e.Line}, e.describeEnforcers())
+		title = ""
+		e.setPitfallLines(set)
+		for _, t := range e.Pitfalls {
+			fmt.Fprintf(w, "    ! %s", t.Text)
+			if t.Field != "" {
+				fmt.Fprintf(w, "   [%s, line %d]", t.Field, t.Line)
+			}
+			fmt.Fprintln(w)
+			if t.Fix != "" {
+				fmt.Fprintf(w, "      %s\n", t.Fix)
+			}
+		}
+	}
+	if more := withPitfalls - 4*maxListedItems; more > 0 {
+		fmt.Fprintf(w, "  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
+	}
+	unknown.write(w, title)
+}
+
+// openQuestions are the policies of which nothing is known, by what is missing: in a large set that is often the same for all.
+type unknownEnforcements struct {
+	reasons          []string
+	policiesByReason map[string][]string
+}
+
+// take keeps a policy of which only is known what is missing.
+func (q *unknownEnforcements) addIfUnknown(e *enforcement) bool {
+	if len(e.Enforcers) > 0 || len(e.Pitfalls) > 0 || len(e.MissingInput) == 0 {
+		return false
+	}
+	if q.policiesByReason == nil {
+		q.policiesByReason = map[string][]string{}
+	}
+	cause := e.describeEnforcers()
+	if q.policiesByReason[cause] == nil {
+		q.reasons = append(q.reasons, cause)
+	}
+	q.policiesByReason[cause] = append(q.policiesByReason[cause], e.Namespace+"/"+e.Name)
+	return true
+}
+
+// write has a line for each thing that is missing, with a few of the policies.
+func (q *unknownEnforcements) write(w io.Writer, title string) {
+	for _, cause := range q.reasons {
+		names := q.policiesByReason[cause]
+		if more := len(names) - maxListedItems; more > 1 {
+			names = append(names[:maxListedItems:maxListedItems], fmt.Sprintf("and %d more", more))
+		}
+		fmt.Fprintf(w, "%s  %s: %s\n", title, strings.Join(names, ", "), cause)
+		title = ""
+	}
+}
+
+// listed is how many policies are named where all share what is said of them: enough to recognise which are meant.
+const maxListedItems = 5
+
+// who is a sentence.
+func (e *enforcement) describeEnforcers() string {
+	var parts []string
+	for _, by := range e.Enforcers {
+		text := by.Kind + " of " + by.Name
+		if by.Kind == "waypoint" || by.Kind == "gateway" {
+			text = by.Kind + " " + strings.TrimPrefix(by.Name, "Gateway ")
+		}
+		if by.Protects != by.Name {
+			text += " for " + by.Protects
+		}
+		if !by.SeesHTTP {
+			text += " (without HTTP attributes)"
+		}
+		parts = append(parts, text)
+	}
+	if more := len(parts) + e.OmittedEnforcers - 4*maxListedItems; more > 1 {
+		parts = append(parts[:4*maxListedItems], fmt.Sprintf("%d more", more))
+	}
+	switch {
+	case len(parts) > 0 && len(e.MissingInput) > 0:
+		return strings.Join(parts, "; ") + "; this list may be incomplete because the input does not " +
+			"include " + strings.Join(e.MissingInput, ", ")
+	case len(parts) > 0:
+		return strings.Join(parts, "; ")
+	case len(e.MissingInput) > 0:
+		return "unknown, because the input does not include " + strings.Join(e.MissingInput, ", ")
+	}
+	return "not enforced"
+}

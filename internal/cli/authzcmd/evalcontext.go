@@ -1,0 +1,236 @@
+package authzcmd
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// subject is what a request is decided with: the policies that apply to a target, or a filter chain as it was dumped.
+type evalContext struct {
+	set               *manifest.Set
+	chain             authz.Chain
+	tcp               bool
+	port              uint16 // that is dialled: what was asked for, else the Service's only one, else 0
+	pathOptions       pathnorm.Options
+	pathNormalization string           // name of paths
+	target            *manifest.Target // nil for a dumped chain
+	rules             *istio.Rules     // nil for a dumped chain
+	dumpedChain       *manifest.Chain  // nil for policies
+	notes             []string
+	// dialled is the port of the Service that was asked for; 0 if it need not be looked at.
+	requestedPort uint16
+	// unguarded says that no proxy looks at the request.
+	unenforced bool
+}
+
+// subjectFlags are the flags that choose it.
+type evalFlags struct {
+	targetFlags
+	chainName         string
+	pathNormalization string
+	pods              string
+	isHTTP            bool // the request is an HTTP one for sure
+}
+
+func (f *evalFlags) register(cmd *cobra.Command) {
+	f.targetFlags.register(cmd)
+	cmd.Flags().StringVar(&f.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	cmd.Flags().StringVar(&f.pathNormalization, "path-normalization", "", pathNormalizationHelp)
+	cmd.Flags().StringVar(&f.pods, "pods", "", podsHelp)
+}
+
+// podMode reads --pods.
+func (f *evalFlags) podMode() (istio.Mode, error) {
+	switch f.pods {
+	case "":
+		return istio.ModeUnknown, nil
+	case "ambient":
+		return istio.Ambient, nil
+	case "sidecar":
+		return istio.HasSidecar, nil
+	}
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.pods)
+}
+
+// find picks the filter chain of a config_dump, or all of one name: sidecars have one for connections with TLS, and one for those without. Port is the port
+// that is asked for, 0 if it does not matter.
+func (f *evalFlags) dumpedChainContexts(set *manifest.Set, port uint16) ([]*evalContext, error) {
+	if len(set.Chains) == 0 {
+		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
+			"listener -o json\" as input")
+	}
+	chains, err := f.selectChains(set, port)
+	if err != nil {
+		return nil, err
+	}
+	var out []*evalContext
+	for _, c := range chains {
+		s := &evalContext{set: set, port: port}
+		if err := errors.Join(f.loadDumpedChain(s, c), f.applyNormalizationFlag(s)); err != nil {
+			return nil, err
+		}
+		out = append(out, s)
+	}
+	return out, nil
+}
+
+// normalize does as --path-normalization says.
+func (f *evalFlags) applyNormalizationFlag(s *evalContext) (err error) {
+	if f.pathNormalization != "" {
+		s.pathNormalization = strings.ToUpper(f.pathNormalization)
+		if s.pathOptions, err = manifest.ParseNormalization(s.pathNormalization); err != nil {
+			return fmt.Errorf("--path-normalization: %w", err)
+		}
+	}
+	return nil
+}
+
+// compile makes of policies what the target decides with.
+func (f *evalFlags) compilePolicies(s *evalContext, policies []istio.Policy) error {
+	s.pathNormalization = s.set.PathNormalization()
+	var err error
+	if s.pathOptions, err = manifest.ParseNormalization(s.pathNormalization); err != nil {
+		return err
+	}
+	if err := f.applyNormalizationFlag(s); err != nil {
+		return err
+	}
+	if s.rules, err = istio.Compile(policies, s.target.Target); err != nil {
+		return s.set.LocateErrors(err)
+	}
+	for _, n := range s.rules.Notes {
+		s.notes = append(s.notes, s.describePolicy(n.Namespace, n.Name)+": "+n.Text)
+	}
+	tokens := s.target.Target
+	tokens.JWKSFetch = istio.FetchByEnvoy // keys do not matter here
+	if _, err := istio.Authenticate(s.set.IstioAuthentications(), tokens); err != nil {
+		return s.set.LocateErrors(err)
+	}
+	s.chain, err = s.rules.Chain()
+	return err
+}
+
+// atZtunnel tells whether it is a ztunnel that decides.
+func (s *evalContext) isZtunnel() bool {
+	return s.target != nil && s.target.Workload != nil && s.target.Workload.Mode == istio.Ambient
+}
+
+// normalization is the mode that is asked for, else MeshConfig's.
+func normalizationOptions(set *manifest.Set, mode string) (pathnorm.Options, error) {
+	if mode == "" {
+		return manifest.ParseNormalization(set.PathNormalization())
+	}
+	o, err := manifest.ParseNormalization(strings.ToUpper(mode))
+	if err != nil {
+		return o, fmt.Errorf("--path-normalization: %w", err)
+	}
+	return o, nil
+}
+
+func (f *evalFlags) loadDumpedChain(s *evalContext, c *manifest.Chain) (err error) {
+	s.dumpedChain, s.tcp, s.pathOptions, s.pathNormalization = c, !c.HTTP, c.PathOptions, normalizationModeName(c.PathOptions)
+	if f.TCP && c.HTTP {
+		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
+	}
+	for _, filter := range c.Filters {
+		if filter.HTTP == nil && filter.Network == nil && !isNonAuthzFilter(filter.Type) {
+			s.notes = append(s.notes, fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
+		}
+	}
+	s.chain, err = c.Compile()
+	return err
+}
+
+// isHarmless knows the filters that refuse no request for reasons of authorization.
+func isNonAuthzFilter(filterType string) bool {
+	return slices.ContainsFunc([]string{
+		".HttpConnectionManager", ".tcp_proxy.v3.TcpProxy", ".router.v3.Router", ".cors.v3.Cors", ".fault.v3.HTTPFault", ".grpc_stats.v3.FilterConfig",
+		".grpc_web.v3.GrpcWeb", ".set_filter_state.v3.Config", "io.istio.http.peer_metadata.Config", "MetadataExchange", "stats.PluginConfig",
+		".alpn.v2alpha1.FilterConfig", ".sni_cluster.v3.SniCluster",
+	}, func(known string) bool { return strings.HasSuffix(filterType, known) })
+}
+
+func normalizationModeName(o pathnorm.Options) string {
+	for _, mode := range normalizationModes {
+		if known, err := manifest.ParseNormalization(mode); err == nil && known == o {
+			return mode
+		}
+	}
+	return fmt.Sprintf("%+v", o)
+}
+
+var normalizationModes = []string{"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"}
+
+// placed is a chain with its place, which tells apart those of one name.
+func chainWithLocation(c *manifest.Chain) string { return fmt.Sprintf("%s (%s)", c, c.Place) }
+
+// pick finds the chain that is asked for, or several that have the same name.
+func (f *evalFlags) selectChains(set *manifest.Set, port uint16) ([]*manifest.Chain, error) {
+	var exact, fit []*manifest.Chain
+	for i := range set.Chains {
+		c := &set.Chains[i]
+		switch {
+		case f.chainName != "" && f.chainName == chainWithLocation(c):
+			return []*manifest.Chain{c}, nil
+		case f.chainName != "" && (c.Name == f.chainName || c.String() == f.chainName):
+			exact = append(exact, c)
+		case f.chainName != "" && strings.Contains(c.String(), f.chainName), f.chainName == "" && c.HasRBAC() && f.matchesChain(c, port):
+			fit = append(fit, c)
+		}
+	}
+	if len(exact) > 0 {
+		fit = exact
+	}
+	if f.chainName == "" && len(fit) == 0 && !slices.ContainsFunc(set.Chains, func(c manifest.Chain) bool { return c.HasRBAC() }) {
+		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
+			"evaluate a chain anyway, select it with --chain")
+	}
+	if len(fit) > 0 && !slices.ContainsFunc(fit, func(c *manifest.Chain) bool { return c.String() != fit[0].String() }) {
+		return fit, nil
+	}
+	var names []string
+	for _, c := range fit {
+		names = append(names, chainWithLocation(c))
+	}
+	if len(fit) == 0 {
+		for i := range set.Chains {
+			names = append(names, set.Chains[i].String())
+		}
+		return nil, fmt.Errorf("no filter chain matches; available chains:\n  %s", strings.Join(names, "\n  "))
+	}
+	return nil, ambiguousChainError(names)
+}
+
+func ambiguousChainError(names []string) error {
+	return fmt.Errorf("several filter chains match; choose one with --chain:\n  %s", strings.Join(names, "\n  "))
+}
+
+// fits compares with the name that istiod gives a chain, inbound-vip|<port>|<http or tcp>|<host>.
+func (f *evalFlags) matchesChain(c *manifest.Chain, port uint16) bool {
+	if f.TCP && c.HTTP || f.isHTTP && !c.HTTP {
+		return false
+	}
+	parts := strings.Split(c.Name, "|")
+	if len(parts) != 4 {
+		return true
+	}
+	if port != 0 && parts[1] != strconv.Itoa(int(port)) {
+		return false
+	}
+	if f.For != "" {
+		if o, err := manifest.ParseObject(f.For); err == nil && o.Kind == "Service" {
+			return strings.HasPrefix(parts[3], o.Name+"."+o.Namespace+".")
+		}
+	}
+	return true
+}

@@ -1,0 +1,265 @@
+package authzcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+)
+
+// asked is a proxy that was asked, with what it said.
+type proxyDecision struct {
+	*checkResult
+	run   checkRun         // what the proxy sees
+	proxy *proxypath.Proxy // nil for a dumped chain, and where nobody enforces anything
+}
+
+// answered is the answer of one way. All of its proxies are asked, also those after a refusal, which the request does not reach.
+type pathDecision struct {
+	condition    string
+	variesByPod  bool // it is one of several that are all true, for different pods
+	proxies      []*proxyDecision
+	deciderIndex int // which of them gives the verdict
+}
+
+func (o *pathDecision) decidingProxy() *proxyDecision { return o.proxies[o.deciderIndex] }
+
+// ways evaluates the request with way.Judge, like the other subcommands, and
+// describes what each proxy on each possible path decides.
+func (q *checkRun) evaluatePaths(c *cobra.Command) (*checkResult, []pathDecision, error) {
+	pods, err := q.podMode()
+	if err != nil {
+		return nil, nil, err
+	}
+	options := proxypath.Options{TargetOptions: q.TargetOptions, Port: q.Port, Client: q.Source, DefaultPodMode: pods}
+	options.TCP = options.TCP || q.Query.TCP
+	judge := proxypath.Evaluator{Set: q.set}
+	plan, err := judge.Plan(options)
+	if err != nil {
+		return nil, nil, err
+	}
+	if judge.PathOptions, err = normalizationOptions(q.set, q.pathNormalization); err != nil {
+		return nil, nil, err
+	}
+	proxies := map[*proxypath.Proxy]*proxyDecision{}
+	for i, w := range plan.Paths {
+		for j := range w.Proxies {
+			if proxies[&w.Proxies[j]], err = q.newProxyDecision(plan, &w.Proxies[j], i+j == 0); err != nil {
+				return nil, nil, err
+			}
+		}
+	}
+	judge.Authenticate = func(p *proxypath.Proxy, seen *query.Query) (string, error) {
+		return proxies[p].authenticateRequest(seen)
+	}
+	evaluation, err := judge.Evaluate(options, &q.Query)
+	if err != nil {
+		return nil, nil, err
+	}
+	var all []pathDecision
+	for i, evaluated := range evaluation.ProxyResults {
+		o := pathDecision{condition: plan.Paths[i].Condition, variesByPod: plan.VariesByPod}
+		decider := proxypath.DecidingProxy(evaluated)
+		for j := range evaluated {
+			a := proxies[evaluated[j].Proxy]
+			a.recordDecision(c, &evaluated[j])
+			if o.proxies = append(o.proxies, a); &evaluated[j] == decider {
+				o.deciderIndex = j
+			}
+		}
+		if len(evaluated) == 0 {
+			a, err := q.evaluateUnenforced(plan)
+			if err != nil {
+				return nil, nil, err
+			}
+			o.proxies = []*proxyDecision{a}
+		}
+		all = append(all, o)
+	}
+	decision, _ := evaluation.Decision()
+	return mergeDecisions(all, decision == proxypath.Depends), all, nil
+}
+
+// rewritten says what becomes of the request if it comes through a gateway whose routes change its path or host. A client that is known is no such gateway,
+// or its requests are changed already.
+func (q *checkRun) gatewayRewriteNotes(c *cobra.Command, destination istio.Object) ([]string, error) {
+	if q.Source != "" || q.Query.TCP {
+		return nil, nil
+	}
+	var out []string
+	for _, r := range q.set.Routes(destination) {
+		host, path, changed := r.Rewrite(&q.Query)
+		if !changed || len(r.Gateways) == 0 {
+			continue
+		}
+		rewrittenRun := *q
+		rewrittenRun.Host, rewrittenRun.Path = host, path
+		gatewayResult, _, err := rewrittenRun.evaluatePaths(c)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
+			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
+			strings.Join(r.Gateways, " or "), r.Name, r.Place, path, cmp.Or(host, "none"), gatewayResult.Decision))
+	}
+	return out, nil
+}
+
+// prepare collects what is needed to describe a proxy's decision. For the first
+// proxy it compiles all policies of the input, so that all errors are reported.
+func (q *checkRun) newProxyDecision(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*proxyDecision, error) {
+	a := &proxyDecision{run: *q, proxy: p}
+	s := &evalContext{set: q.set, target: &p.Target, tcp: p.Target.TCP || p.Enforcer == istio.ByZtunnel, port: p.Port}
+	policies := q.set.PoliciesFor(&p.Target.Target)
+	if first {
+		s.notes, s.requestedPort = slices.Clone(plan.Notes), plan.Port
+		policies = q.set.IstioPolicies()
+	}
+	if err := q.compilePolicies(s, policies); err != nil {
+		return nil, err
+	}
+	a.run.evalCtx, a.run.Query = s, p.ObservedQuery(q.Query)
+	if a.run.Path != q.Path || a.run.Host != q.Host {
+		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p, a.run.Path, cmp.Or(a.run.Host, "none")))
+	}
+	a.checkResult = a.run.newResult()
+	return a, nil
+}
+
+// admit validates the token that the user passed, and sets the request's claims.
+func (a *proxyDecision) authenticateRequest(seen *query.Query) (rejection string, err error) {
+	rejected, err := a.run.authenticate(a.checkResult)
+	if seen.Claims = a.run.Claims; rejected {
+		return a.Reason, err
+	}
+	return "", err
+}
+
+// describe fills in the result from what the proxy decided.
+func (a *proxyDecision) recordDecision(c *cobra.Command, evaluated *proxypath.ProxyResult) {
+	p := evaluated.Proxy
+	request, err := a.run.Request(a.run.evalCtx.pathOptions)
+	if err == nil {
+		a.Request = a.run.describeRequest(request)
+	}
+	switch {
+	case p.Rejection != "":
+		a.setRejected(0, p.Rejection)
+	case errors.Is(err, query.ErrInvalidPath):
+		a.setRejected(400, nulInPathReason)
+	case evaluated.RejectReason != "":
+		a.setRejected(cmp.Or(a.Status, 400), evaluated.RejectReason)
+	default:
+		a.run.evalCtx.chain = evaluated.Rules.Chain
+		a.run.describeDecision(c, a.checkResult, evaluated.Request)
+	}
+	if p.Enforcer != istio.ByWaypoint {
+		proxyName := p.String()
+		if p.WaypointIdentity != "" {
+			proxyName += ", which sees the waypoint " + p.WaypointIdentity + " as the client"
+		}
+		a.Reason = "at " + proxyName + ": " + a.Reason
+		if p.Enforcer == istio.ByZtunnel && a.Decision == "DENY" && p.Rejection == "" {
+			a.describeZtunnelDenial(p)
+		}
+		a.DecidedBy = &proxyInfo{Kind: p.Enforcer.String(), Name: p.Object.String(), Client: a.run.Source}
+	}
+}
+
+// atZtunnel says how a refusal of a ztunnel shows.
+func (a *proxyDecision) describeZtunnelDenial(p *proxypath.Proxy) {
+	a.Details = "connection closed due to policy rejection: allow policies exist, but none allowed"
+	if a.Policy != nil {
+		a.Details = "connection closed due to policy rejection: explicitly denied by: " + a.Policy.Namespace + "/" + a.Policy.Name
+	}
+	if p.WaypointIdentity != "" && !p.Target.TCP {
+		a.Status = 503 // the waypoint's, which finds no way on
+	}
+}
+
+// nobody is the answer where no proxy has any policy. What is wrong with the input is told all the same.
+func (q *checkRun) evaluateUnenforced(plan *proxypath.Plan) (*proxyDecision, error) {
+	t := manifest.Target{Object: plan.Destination, Target: istio.Target{Version: q.Version, RootNamespace: q.set.RootNamespace(), Objects: []istio.Object{plan.Destination}}}
+	s := &evalContext{set: q.set, target: &t, port: plan.Port, requestedPort: plan.Port, tcp: q.TCP, notes: plan.Notes}
+	if err := q.compilePolicies(s, q.set.IstioPolicies()); err != nil {
+		return nil, err
+	}
+	s.chain, s.unenforced = nil, true
+	a := &proxyDecision{run: *q}
+	a.run.evalCtx, a.run.Port = s, plan.Port
+	var err error
+	a.checkResult, err = a.run.evaluateChain(nil)
+	return a, err
+}
+
+// spokesman is the way that tells most where all say the same: the first on which there are policies.
+func representativePath(all []pathDecision) *pathDecision {
+	for i := range all {
+		if len(all[i].decidingProxy().run.evalCtx.chain) > 0 {
+			return &all[i]
+		}
+	}
+	return &all[0]
+}
+
+// one combines the results of all possible paths. If they differ, the verdict is
+// DEPENDS.
+func mergeDecisions(all []pathDecision, differ bool) *checkResult {
+	path := representativePath(all)
+	first := path.decidingProxy()
+	out := *first.checkResult
+	// A dry-run denial matters at any proxy, not only at the one that decides.
+	for _, a := range path.proxies {
+		if out.Decision == "ALLOW" && !out.deniedByDryRun() && a.deniedByDryRun() {
+			out.DryRunDeny, out.DryRunAllow = a.DryRunDeny, a.DryRunAllow
+		}
+	}
+	if differ {
+		out = checkResult{Decision: decisionDepends, Target: first.Target, Request: first.Request}
+		out.Reason = "the decision depends on which proxies enforce the policies, and the input does not show that"
+		if path.variesByPod {
+			out.Reason = "the decision differs between pods"
+		}
+	}
+	out.Notes, out.Warnings = nil, nil
+	for i := range all {
+		o := &all[i]
+		for _, a := range o.proxies {
+			out.Notes, out.Warnings = appendUnique(out.Notes, a.Notes), appendUnique(out.Warnings, a.Warnings)
+		}
+		if len(all) > 1 {
+			d := o.decidingProxy()
+			out.Possibilities = append(out.Possibilities, possibleDecision{Condition: o.condition, Decision: d.Decision, Reason: d.Reason, Policy: d.Policy, ClosestRule: d.ClosestRule, DecidedBy: d.DecidedBy})
+		}
+	}
+	switch {
+	case all[0].variesByPod:
+	case out.Decision == decisionDepends && slices.ContainsFunc(all, func(o pathDecision) bool { return proxypath.IsPortCondition(o.condition) }):
+		out.Reason = "the decision depends on the port or on which PeerAuthentication applies"
+		out.Notes = append(out.Notes, "specify the port with --port, and pass only the PeerAuthentications that are applied")
+	case out.Decision == decisionDepends:
+		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
+			"plane mode with --pods ambient or --pods sidecar")
+	case len(all) > 1:
+		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
+			"the decision is the same for all %d possible setups", len(all)))
+	}
+	return &out
+}
+
+func appendUnique(a, b []string) []string {
+	for _, s := range b {
+		if !slices.Contains(a, s) {
+			a = append(a, s)
+		}
+	}
+	return a
+}

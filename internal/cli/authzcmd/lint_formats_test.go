@@ -1,0 +1,147 @@
+package authzcmd
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	sarifreport "github.com/owenrumney/go-sarif/v3/pkg/report/v210/sarif"
+	"sigs.k8s.io/yaml"
+)
+
+// mistaken has a finding of each severity, in a file whose name has to be escaped.
+const flawedPolicyYAML = `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: a, namespace: shop}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  rules:
+  - to: [{operation: {paths: ["/dex/**", "/a", "/a*"]}}]
+  - from: [{source: {notNamespaces: [web]}}]
+`
+
+func writeFile(t *testing.T, name, text string) {
+	t.Helper()
+	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// What code scanning gets has the form of the SARIF 2.1.0 schema, without any field that this does not have, and names each finding's line.
+func TestLintSARIFOutput(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "policies of shop/100%.yaml", flawedPolicyYAML)
+	out, code := runForStdout(t, "lint", "policies of shop", "-o", "sarif")
+	if code != exitDenied {
+		t.Fatalf("exit code %d: %s", code, out)
+	}
+	d := json.NewDecoder(strings.NewReader(out))
+	d.DisallowUnknownFields()
+	var report sarifreport.Report
+	if err := d.Decode(&report); err != nil {
+		t.Fatal(err)
+	}
+	whole, err := sarifreport.FromBytes([]byte(out))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, run := range whole.Runs { // the library writes out what is left out, and these two not as the format's defaults are
+		run.Language, run.Tool.Driver.Language, run.NewlineSequences = "en-US", "en-US", []string{"\n"}
+	}
+	if err := whole.Validate(); err != nil {
+		t.Error(err)
+	}
+	levels := map[string]bool{}
+	for _, r := range report.Runs[0].Results {
+		levels[r.Level] = true
+		at := r.Locations[0].PhysicalLocation
+		if uri := *at.ArtifactLocation.URI; uri != "policies%20of%20shop/100%25.yaml" || *at.Region.StartLine < 4 {
+			t.Errorf("%s at %s:%d", *r.RuleID, uri, *at.Region.StartLine)
+		}
+		if rule := report.Runs[0].Tool.Driver.Rules[r.RuleIndex]; *rule.ID != *r.RuleID {
+			t.Errorf("finding of %s names the rule %s", *r.RuleID, *rule.ID)
+		}
+	}
+	if !levels["error"] || !levels["note"] {
+		t.Errorf("levels %v", levels)
+	}
+	writeFile(t, "good.yaml", strings.ReplaceAll(flawedPolicyYAML, `["/dex/**", "/a", "/a*"]`, `[/a]`)[:strings.Index(flawedPolicyYAML, "  - from")-len(`["/dex/**", "/a", "/a*"]`)+len(`[/a]`)])
+	if out, code := runForStdout(t, "lint", "good.yaml", "-o", "sarif"); code != exitOK || !strings.Contains(out, `"results": []`) {
+		t.Errorf("a policy without mistakes: exit code %d, %s", code, out)
+	}
+}
+
+// Workflow commands are one line each, whatever a policy has in it.
+func TestLintGitHubAndGitLabOutput(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "a,b.yaml", strings.Replace(flawedPolicyYAML, "/dex/**", `/100%**\n::error::x`, 1))
+	out, _ := runForStdout(t, "lint", "a,b.yaml", "-o", "github")
+	for line := range strings.Lines(out) {
+		if !strings.HasPrefix(line, "::") || !strings.Contains(line, " file=a%2Cb.yaml,line=") {
+			t.Errorf("not an annotation: %s", line)
+		}
+	}
+	if !strings.Contains(out, "%25") {
+		t.Error("a percent sign is not escaped:", out)
+	}
+	out, _ = runForStdout(t, "lint", "a,b.yaml", "-o", "gitlab")
+	var issues []gitLabIssue
+	if err := json.Unmarshal([]byte(out), &issues); err != nil || len(issues) == 0 || issues[0].Location.Path != "a,b.yaml" || issues[0].Fingerprint == "" {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
+// The comment on a change begins with who gains access. Text of policies is no markup in it.
+func TestDiffMarkdownOutput(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const policy = `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: a, namespace: shop}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  rules:
+  - to: [{operation: {methods: [METHOD], paths: [PATH]}}]
+    when: [{key: "request.headers[x-a]", values: ["1|2"]}]
+`
+	writeFile(t, "old.yaml", strings.NewReplacer("METHOD", "GET", "PATH", "/a").Replace(policy))
+	writeFile(t, "new.yaml", strings.NewReplacer("METHOD", "GET", "PATH", "/b").Replace(policy))
+	out, code := runForStdout(t, "diff", "old.yaml", "new.yaml", "-o", "markdown")
+	gains, losses := strings.Index(out, "### Gains access"), strings.Index(out, "### Loses access")
+	if code != exitDenied || gains < 0 || losses < gains {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+	for line := range strings.Lines(out) {
+		if strings.HasPrefix(line, "| ") && strings.Count(strings.ReplaceAll(line, `\|`, ""), "|") != 6 {
+			t.Errorf("not a row of five cells: %s", line)
+		}
+	}
+}
+
+// The hooks run as pre-commit runs them: in the root of a repository, with the arguments that they have.
+func TestPreCommitHooks(t *testing.T) {
+	text, err := os.ReadFile("../../../.pre-commit-hooks.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var hooks []struct {
+		Entry string
+		Args  []string
+	}
+	if err := yaml.Unmarshal(text, &hooks); err != nil || len(hooks) == 0 {
+		t.Fatal(err, hooks)
+	}
+	t.Chdir(t.TempDir())
+	writeFile(t, "policies/a.yaml", flawedPolicyYAML)
+	for _, h := range hooks {
+		words := strings.Fields(h.Entry)
+		if out, code := runForStdout(t, slices.Concat(words[2:], h.Args)...); code != exitDenied || !strings.Contains(out, "policies/a.yaml:7: error") {
+			t.Errorf("%s: exit code %d: %s", h.Entry, code, out)
+		}
+	}
+}

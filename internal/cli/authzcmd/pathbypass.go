@@ -1,0 +1,71 @@
+package authzcmd
+
+import (
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// pathWarnings points out a path that is allowed as it is written, and that a backend may read as one that is denied: by doing
+// what a stronger mode of normalisation would have done.
+func (q *checkRun) addPathBypassWarning(out *checkResult) {
+	if out.Decision != "ALLOW" || q.TCP {
+		return
+	}
+	at := slices.Index(normalizationModes, q.evalCtx.pathNormalization)
+	for _, mode := range normalizationModes[at+1:] {
+		o, err := manifest.ParseNormalization(mode)
+		if err != nil {
+			continue
+		}
+		if r, err := q.Request(o); err == nil && r.Path != out.Request.Path && q.warnIfDenied(out, r, "with pathNormalization "+mode+" it would be denied") {
+			return
+		}
+	}
+	if !pathnorm.Suspicious(out.Request.Path) {
+		return
+	}
+	other := *q
+	other.Path = lenientPath(out.Request.Path)
+	if r, err := other.Request(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
+		q.warnIfDenied(out, r, "no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
+	}
+}
+
+// warn adds a warning if the path in its other form is denied.
+func (q *checkRun) warnIfDenied(out *checkResult, r *authz.Request, advice string) bool {
+	d := q.evalCtx.chain.Decide(r)
+	if d.Allowed {
+		return false
+	}
+	matchText := "which no ALLOW policy matches"
+	if d.Policy != "" {
+		matchText = "which matches " + q.evalCtx.newPolicyRef(d.Policy, d.Source, actionName(d.Action)).String()
+	}
+	out.Warnings = append(out.Warnings, fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, matchText, advice))
+	return true
+}
+
+// lenient reads a path as the most obliging backend does: without path parameters, and decoded twice.
+func lenientPath(target string) string {
+	path, query, _ := strings.Cut(target, "?")
+	for range 2 {
+		if p, err := url.PathUnescape(path); err == nil {
+			path = p
+		}
+	}
+	segments := strings.Split(path, "/")
+	for i, s := range segments {
+		segments[i], _, _ = strings.Cut(s, ";")
+	}
+	path = strings.Join(segments, "/")
+	if query != "" {
+		path += "?" + query
+	}
+	return path
+}

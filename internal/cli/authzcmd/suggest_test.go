@@ -1,0 +1,142 @@
+package authzcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// world makes logs of services that a few clients use in a regular way, with some noise.
+type trafficGenerator struct{ *rand.Rand }
+
+type loggedCall struct{ client, service, method, path string }
+
+func (c loggedCall) logLine() string {
+	return fmt.Sprintf(`{"method":%q,"path":%q,"authority":%q,"response_code":200,"upstream_cluster":"inbound-vip|80|http|%s.shop.svc.cluster.local","principal":"spiffe://%s"}`+"\n",
+		c.method, c.path, c.service, c.service, c.client)
+}
+
+func pickRandom[T any](w trafficGenerator, all ...T) T { return all[w.IntN(len(all))] }
+
+func (w trafficGenerator) randomCall(patterns []loggedCall) loggedCall {
+	c := patterns[w.IntN(len(patterns))]
+	c.path = strings.ReplaceAll(c.path, "#", fmt.Sprint(w.IntN(100_000)))
+	return c
+}
+
+func (w trafficGenerator) randomPattern() loggedCall {
+	return loggedCall{
+		pickRandom(w, "cluster.local/ns/web/sa/front", "cluster.local/ns/jobs/sa/batch", "cluster.local/ns/shop/sa/cart"), pickRandom(w, "cart", "orders"),
+		pickRandom(w, "GET", "GET", "POST", "DELETE"), pickRandom(w, "/", "/cart/#", "/cart/#/items/#", "/cart/export", "/health", "/orders/#", "/a.b/~c/$d", "/cart/"),
+	}
+}
+
+// What is suggested allows what was seen often, and no other habit; and check, lint and replay say the same of it.
+func TestSuggestAllowsOnlyObservedTraffic(t *testing.T) {
+	for seed := range uint64(12) {
+		w := trafficGenerator{rand.New(rand.NewPCG(seed, 1))}
+		patterns := make([]loggedCall, 1+w.IntN(8))
+		for i := range patterns {
+			patterns[i] = w.randomPattern()
+		}
+		var log strings.Builder
+		for range 400 {
+			log.WriteString(w.randomCall(patterns).logLine())
+		}
+		odd := loggedCall{"cluster.local/ns/web/sa/stranger", patterns[0].service, "PATCH", "/admin"}
+		log.WriteString(odd.logLine())
+
+		dir := t.TempDir()
+		file := func(name, text string) string {
+			name = filepath.Join(dir, name)
+			if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			return name
+		}
+		access := file("access.log", log.String())
+		out, code := runAuthz(t, "suggest", "--least", "3", access)
+		if code != 0 {
+			t.Fatalf("seed %d: suggest: %d\n%s", seed, code, out)
+		}
+		policies := file("seen.yaml", out)
+		if found, code := runAuthz(t, "lint", policies); code != 0 {
+			t.Errorf("seed %d: lint:\n%s%s", seed, found, out)
+		}
+		if !strings.Contains(out, "#   1 request: PATCH /admin from cluster.local/ns/web/sa/stranger") {
+			t.Errorf("seed %d: the odd request is not named:\n%s", seed, out)
+		}
+		if replayed, _ := runAuthz(t, "replay", "-f", policies, access); !strings.Contains(replayed, "401 requests: 400 allowed, 1 denied") {
+			t.Errorf("seed %d: replay:\n%s\n%s", seed, replayed, out)
+		}
+		for range 12 {
+			c, want := w.randomCall(patterns), 0
+			if w.IntN(2) == 0 {
+				if c = w.randomCall([]loggedCall{w.randomPattern()}); !matchesPattern(patterns, c) {
+					want = 1
+				}
+			}
+			args := []string{"check", "-f", policies, "--for", "Service/shop/" + c.service, "--source", c.client, "--method", c.method, "--path", c.path, "--port", "80", "--host", c.service}
+			checkOutput, code := runAuthz(t, args...)
+			if code != want && strings.Contains(out, "name: "+c.service+"\n") {
+				t.Errorf("seed %d: %+v: exit code %d, want %d\n%s%s", seed, c, code, want, checkOutput, out)
+			}
+			if _, replayed := runAuthz(t, "replay", "-f", policies, file("one.log", c.logLine())); replayed != code && strings.Contains(out, "name: "+c.service+"\n") {
+				t.Errorf("seed %d: %+v: replay says %d, check %d", seed, c, replayed, code)
+			}
+		}
+	}
+}
+
+// isHabit tells whether a call is one of the kinds that were seen.
+func matchesPattern(patterns []loggedCall, c loggedCall) bool {
+	for _, h := range patterns {
+		want, got := strings.Split(h.path, "/"), strings.Split(c.path, "/")
+		same := len(want) == len(got) && h.client == c.client && h.service == c.service && h.method == c.method
+		for i := 0; same && i < len(want); i++ {
+			same = want[i] == got[i] || want[i] == "#" && strings.Trim(got[i], "0123456789") == ""
+		}
+		if same {
+			return true
+		}
+	}
+	return false
+}
+
+// runAuthz runs a verb, and returns what it prints and its exit code.
+func runAuthz(t *testing.T, args ...string) (string, int) {
+	t.Helper()
+	var out, problems bytes.Buffer
+	c := Command()
+	c.SetArgs(args)
+	c.SetOut(&out)
+	c.SetErr(&problems)
+	c.SilenceErrors, c.SilenceUsage = true, true
+	err := c.Execute()
+	var code exitStatus
+	switch {
+	case errors.As(err, &code):
+		return out.String(), int(code)
+	case err != nil:
+		return fmt.Sprint(out.String(), err), 2
+	}
+	return out.String(), 0
+}
+
+// Istio's default log has no identities. Behind a waypoint that leaves nothing open: the pods' own proxies see the waypoint.
+func TestReplayInfersWaypointIdentity(t *testing.T) {
+	dir := t.TempDir()
+	mesh, log := filepath.Join(dir, "mesh.yaml"), filepath.Join(dir, "access.log")
+	const line = `[2026-12-20T09:00:01.154Z] "GET /cart HTTP/1.1" 200 - via_upstream - "-" 0 12 3 2 "-" "curl/8.0" "9d0c1c1e" "cart:80" "10.244.1.9:8080" inbound-vip|80|http|cart.shop.svc.cluster.local; envoy://connect_originate/ 10.96.0.5:80 10.244.2.3:51034 - default`
+	if err := errors.Join(os.WriteFile(mesh, []byte(waypointMeshYAML+allowOnlyWaypointYAML), 0o600), os.WriteFile(log, []byte(line), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	if out, code := runAuthz(t, "replay", "-f", mesh, log); code != exitOK || !strings.Contains(out, "1 request: 1 allowed") {
+		t.Errorf("exit code %d: %s", code, out)
+	}
+}

@@ -1,0 +1,187 @@
+package authzcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+)
+
+// casesRun is one run of waypoint authz test.
+type testRun struct {
+	inputFlags
+	targetFlags
+	pathNormalization, pods string
+	junitFile               string
+	minCoverage             float64
+	set                     *manifest.Set
+}
+
+func testCommand() *cobra.Command {
+	var r testRun
+	c := &cobra.Command{
+		Use:   "test -f <files> <cases.yaml>…",
+		Short: "Run test cases against policies and report rule coverage",
+		Long: `Run test cases against policies, and report the rules that no case covers. Each
+case specifies clients, requests and the expected decision:
+
+  defaults: {for: Service/shop/cart, host: cart, port: 80}
+  clients:
+    web: cluster.local/ns/shop/sa/web
+  cases:
+  - name: shoppers read their cart
+    from: [web]                     # every client is tested with every request
+    to: [GET /cart, HEAD /cart]
+    expect: allow                   # allow, deny or ask (a CUSTOM policy matches)
+    by: shop/readers                # optional: namespace/name, namespace/name[rule] or none
+  - name: a table
+    to:       [GET /cart, POST /cart]
+    expect:
+      web:    [allow,     deny]
+      nobody: deny                  # the client without an identity
+
+You can set these request fields in "defaults", in a case, or in an entry of
+"from" or "to": source, sourceIp, remoteIp, jwt (claims), method, path, host,
+scheme, headers, port, destinationIp, sni, tcp and metadata. Set the target with
+"for" in "defaults" or in a case.
+
+Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
+--min-coverage, 2 if the input or a test file is invalid.`,
+		Example: `  waypoint authz test -f policies/ cases.yaml
+  waypoint authz test -f policies/ --junit report.xml --min-coverage 90 tests/*.yaml`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("no test files specified; usage: waypoint authz test -f policies/ cases.yaml")
+			}
+			return nil
+		},
+		RunE: r.run,
+	}
+	r.inputFlags.register(c)
+	r.targetFlags.register(c)
+	c.Flags().StringVar(&r.pathNormalization, "path-normalization", "", pathNormalizationHelp)
+	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
+	c.Flags().StringVar(&r.junitFile, "junit", "", "write the results to this file as JUnit XML")
+	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if coverage is below this percentage; each "+
+		"pairing of a 'from' and a 'to' entry in a rule counts once")
+	return c
+}
+
+const podsHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
+
+const pathNormalizationHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES (default: from " +
+	"MeshConfig, or BASE)"
+
+func (r *testRun) run(cmd *cobra.Command, files []string) error {
+	if err := r.parseIstioVersion(); err != nil {
+		return err
+	}
+	cases, err := readCases(files, cmd.InOrStdin())
+	if err != nil {
+		return err
+	}
+	if r.set, err = r.loadAndCheck(cmd); err != nil {
+		return err
+	}
+	if len(r.set.Policies) == 0 {
+		return noPoliciesError(r.set, "test")
+	}
+	paths, err := normalizationOptions(r.set, r.pathNormalization)
+	if err != nil {
+		return err
+	}
+	r.Namespace = r.namespace
+	pods, err := (&evalFlags{pods: r.pods}).podMode()
+	if err != nil {
+		return err
+	}
+	against := policytest.Environment{Set: r.set, TargetOptions: r.TargetOptions, PathOptions: paths, DefaultPodMode: pods}
+	result, err := against.Run(cases)
+	if err != nil {
+		return err
+	}
+	skipped := skippedInputFor(r.set, r.caseTargets(cases)...)
+	skipped.writeIncompleteNotice(cmd.OutOrStdout(), "")
+	result.SkippedInput = skipped.affectingResult()
+	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string { return r.set.Policies[policy].PlaceOf(field).String() }); err != nil {
+		return err
+	}
+	if r.junitFile != "" {
+		if err := writeJUnit(r.junitFile, result); err != nil {
+			return err
+		}
+	}
+	switch covered := result.Coverage.Percent(); {
+	case skipped.affectsResult():
+		return exitStatus(exitError)
+	case covered < r.minCoverage:
+		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
+		return exitStatus(exitDenied)
+	case result.FailedCount() > 0:
+		return exitStatus(exitDenied)
+	}
+	return nil
+}
+
+// targets returns the targets of the cases, or nil if one of them is unknown.
+func (r *testRun) caseTargets(cases []policytest.Case) []istio.Object {
+	var targets []istio.Object
+	seen := map[string]bool{}
+	for i := range cases {
+		choice := r.TargetOptions
+		if choice.For = cmp.Or(cases[i].For, r.For); seen[choice.For] {
+			continue
+		}
+		seen[choice.For] = true
+		plan, err := proxypath.Find(r.set, proxypath.Options{TargetOptions: choice})
+		if err != nil {
+			return nil
+		}
+		targets = append(targets, plan.Destination)
+	}
+	return targets
+}
+
+// readCases reads all tables, and tells all that is wrong with them at once.
+func readCases(files []string, stdin io.Reader) ([]policytest.Case, error) {
+	var all []policytest.Case
+	var errs []error
+	for _, file := range files {
+		var data []byte
+		var err error
+		name := file
+		if file == "-" {
+			name = "standard input"
+			data, err = io.ReadAll(stdin)
+		} else {
+			data, err = os.ReadFile(file)
+		}
+		if err != nil {
+			if at := (*fs.PathError)(nil); errors.As(err, &at) {
+				err = at.Err // the name comes first, as in all other messages
+			}
+			errs = append(errs, fmt.Errorf("%s: %w", name, err))
+			continue
+		}
+		cases, err := policytest.Parse(name, data)
+		all, errs = append(all, cases...), append(errs, err)
+	}
+	return all, errors.Join(errs...)
+}
+
+func writeJUnit(file string, result *policytest.Result) error {
+	f, err := os.Create(file)
+	if err != nil {
+		return err
+	}
+	return errors.Join(result.WriteJUnit(f), f.Close())
+}

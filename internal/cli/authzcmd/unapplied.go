@@ -1,0 +1,88 @@
+package authzcmd
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// isElsewhere knows the reasons of istio.Skipped for a policy that is for something else, which is nothing to be told.
+func isForOtherTarget(cause string) bool {
+	return slices.Contains([]string{otherTargetsReason, "selects other pods", "applies to another namespace", "has targetRefs, so only " +
+		"waypoints and gateways enforce it"}, cause)
+}
+
+const otherTargetsReason = "targets other resources"
+
+// leftOut are the policies, and parts of them, that no proxy on the way counts. Those that a waypoint leaves to the pods' own proxies are for other pods
+// if these do not count them either.
+func unappliedPolicies(all []pathDecision) []istio.Skipped {
+	var out []istio.Skipped
+	seen := map[istio.Skipped]bool{}
+	for i := range all {
+		for j, a := range all[i].proxies {
+			if a.run.evalCtx.rules == nil {
+				continue
+			}
+			for _, k := range a.run.evalCtx.rules.Skipped {
+				if (i > 0 || j > 0) && isForOtherTarget(k.Why) || appliesAtOtherProxy(all, a.run.evalCtx, &k) {
+					continue
+				}
+				if a.run.evalCtx.target.Object.Kind != "Gateway" && (strings.HasPrefix(k.Why, "has a selector") || strings.HasPrefix(k.Why, "has no targetRefs")) {
+					k.Why = otherTargetsReason
+				}
+				if !seen[k] {
+					seen[k] = true
+					out = append(out, k)
+				}
+			}
+		}
+	}
+	return out
+}
+
+// counts tells whether another proxy than that of s looks at a policy which it leaves out as a whole.
+func appliesAtOtherProxy(all []pathDecision, s *evalContext, k *istio.Skipped) bool {
+	p := s.set.Policy(k.Namespace, k.Name)
+	if p == nil || strings.HasPrefix(k.Why, "rules[") || s.target.IsTargetedBy(p.Namespace, p.Spec) {
+		return false
+	}
+	return slices.ContainsFunc(all, func(o pathDecision) bool {
+		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool {
+			return a.run.evalCtx != s && a.run.evalCtx.target != nil && a.run.evalCtx.target.IsTargetedBy(p.Namespace, p.Spec)
+		})
+	})
+}
+
+// notCounted names the policies that were read and that nobody would expect to be passed over.
+func unappliedPolicyNotes(all []pathDecision) []string {
+	var out []string
+	others, count := 0, map[string]int{}
+	s := all[0].proxies[0].run.evalCtx
+	for _, k := range unappliedPolicies(all) {
+		if isForOtherTarget(k.Why) {
+			others++
+			continue
+		}
+		if count[k.Why]++; count[k.Why] <= maxListedItems {
+			out = append(out, s.describePolicy(k.Namespace, k.Name)+": "+k.Why)
+		}
+	}
+	for _, cause := range slices.Sorted(maps.Keys(count)) {
+		if more := count[cause] - maxListedItems; more > 0 {
+			out = append(out, fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(cause, "; use targetRefs to target "+
+				"the Service or Gateway")))
+		}
+	}
+	noneApplies := !slices.ContainsFunc(all, func(o pathDecision) bool {
+		return slices.ContainsFunc(o.proxies, func(a *proxyDecision) bool { return len(a.run.evalCtx.chain) > 0 })
+	})
+	if others > 0 && noneApplies {
+		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)", manifest.ObjectName(s.target.Object), s.otherTargetExamples(), others))
+	}
+	return out
+}

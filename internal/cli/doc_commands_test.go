@@ -1,0 +1,141 @@
+package cli
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// ranBy says which test runs a command of the documents, by what the command begins with. Examples with their output (blocks of language console) are
+// TestConsole's, and what this table does not have is run here.
+var commandsTestedElsewhere = []struct{ prefix, test string }{
+	{"kubectl ", "e2e/lab/docs_test.go, which has the list of those that need more than the lab"},
+	{"istioctl ", "the same"},
+	{"helm ", "the same"},
+	{"kind ", "the same"},
+	{"waypoint conformance ", "the same"},
+	{"waypoint apply ", "the same"},
+	{"waypoint status ", "the same"},
+	{"waypoint top ", "the same"},
+	{"waypoint tap ", "the same"},
+	{"waypoint dashboard ", "the same"},
+	{"waypoint canary ", "the same"},
+	{"waypoint delete ", "the same"},
+	{"go install github.com/gowaypoint/", "release/install_test.go"},
+	{"go get github.com/gowaypoint/", "release/install_test.go"},
+	{"go mod init example.com/waypoint ", "e2e/extensions"},
+	{"go run . demo ", "e2e/extensions"},
+	{"curl -i localhost:8080/ ", "e2e/extensions"},
+	{"make image", "release/image_test.go"},
+	{"skopeo copy ", "release/registry_test.go"},
+	{"make build", "make e2e; release/readme_test.go, in a fresh clone"},
+	{"make test", "CI"},
+	{"cd e2e && go test -tags envoy ./faults/silent", "make e2e"},
+	{"cd e2e && WAYPOINT_BINARY=", "make e2e, with all fixtures"},
+	{"cd e2e/fake && go test -c ", "make e2e builds the same"},
+	{"make soak ", "make soak, for a minute"},
+	{"cd e2e && go build -o /tmp/bench ", "make bench"},
+}
+
+var (
+	// typed is a line that somebody types, rather than one that a program prints.
+	commandLinePattern = regexp.MustCompile(`^(?:\$ )?((?:cd|curl|docker|go|helm|istioctl|kind|kubectl|make|podman|skopeo|waypoint) .*)$`)
+	curlPattern        = regexp.MustCompile(`^curl (?:-X ([A-Z]+) )?http://127\.0\.0\.1:8080(/\S*) +# (\d+)`)
+)
+
+// Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
+func TestDocumentedCommandsAreTested(t *testing.T) {
+	policy, err := os.ReadFile("../demo/default/policy.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts := map[string]string{}
+	for _, page := range allPages(t) {
+		text, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		texts[page] = string(text)
+	}
+	for page, text := range texts {
+		t.Run(strings.TrimPrefix(page, "../../"), func(t *testing.T) {
+			t.Chdir(t.TempDir())
+			if err := os.WriteFile("policy.yaml", policy, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			var address string // of the demo, when it runs
+			for _, line := range commandsInPage(text) {
+				command, _, _ := strings.Cut(line, "  # ")
+				request := curlPattern.FindStringSubmatch(line)
+				switch {
+				case slices.ContainsFunc(commandsTestedElsewhere, func(r struct{ prefix, test string }) bool { return strings.HasPrefix(command+" ", r.prefix) }):
+				case command == "make demo":
+					address = startDemo(t, []string{"demo"})
+				case strings.HasPrefix(command, "waypoint demo"):
+					address = startDemo(t, strings.Fields(command)[1:])
+				case request != nil && address != "":
+					checkHTTPStatus(t, request[1], address+request[2], request[3])
+				default:
+					t.Errorf("no test runs this: %s", line)
+				}
+			}
+		})
+	}
+}
+
+// typedIn returns the commands in the blocks of a page that have no language.
+func commandsInPage(text string) (lines []string) {
+	language, inside := "", false
+	for _, line := range strings.Split(text, "\n") {
+		if rest, fence := strings.CutPrefix(line, "```"); fence {
+			language, inside = rest, !inside
+			continue
+		}
+		if m := commandLinePattern.FindStringSubmatch(line); m != nil && inside && language == "" {
+			lines = append(lines, m[1])
+		}
+	}
+	return lines
+}
+
+// demoFor runs the demo until the test ends, and returns the address that it prints.
+func startDemo(t *testing.T, args []string) string {
+	t.Helper()
+	ctx, cancel := context.WithCancel(t.Context())
+	out := &syncBuffer{}
+	root := newRootCommand()
+	root.SetArgs(args)
+	root.SetOut(out)
+	root.SetErr(out)
+	done := make(chan int, 1)
+	go func() { done <- execute(ctx, root) }()
+	t.Cleanup(func() {
+		cancel()
+		if code := <-done; code != 0 {
+			t.Errorf("waypoint %s: exit code %d\n%s", strings.Join(args, " "), code, out)
+		}
+	})
+	out.waitFor(t, "  listen   ")
+	_, after, _ := strings.Cut(out.String(), "  listen   ")
+	return strings.Fields(after)[0]
+}
+
+func checkHTTPStatus(t *testing.T, method, url, want string) {
+	t.Helper()
+	request, err := http.NewRequestWithContext(t.Context(), method, url, http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		t.Fatal(err)
+	}
+	_ = response.Body.Close()
+	if !strings.HasPrefix(response.Status, want) {
+		t.Errorf("%s %s: %s, want %s", method, url, response.Status, want)
+	}
+}

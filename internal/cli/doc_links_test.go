@@ -1,0 +1,95 @@
+package cli
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// checkout is the path from this package to the root of the repository.
+const repoRoot = "../../"
+
+var (
+	linkPattern    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	headingPattern = regexp.MustCompile(`(?m)^#+ (.*)$`)
+	nonSlugChars   = regexp.MustCompile(`[^\p{L}\p{N}_\- ]`)
+)
+
+// manualPages returns the paths of all Markdown files under docs, at any depth.
+func manualPages(t *testing.T) (pages []string) {
+	t.Helper()
+	err := filepath.WalkDir(repoRoot+"docs", func(path string, _ fs.DirEntry, err error) error {
+		if strings.HasSuffix(path, ".md") {
+			pages = append(pages, path)
+		}
+		return err
+	})
+	if err != nil || len(pages) == 0 {
+		t.Fatalf("found %d pages, error %v", len(pages), err)
+	}
+	return pages
+}
+
+// allPages returns the manual, the top-level pages and the chart's README.
+func allPages(t *testing.T) []string {
+	t.Helper()
+	top, err := filepath.Glob(repoRoot + "*.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.Concat(manualPages(t), top, []string{repoRoot + "charts/waypoint/README.md"})
+}
+
+func readPage(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// hasAnchor reports whether GitHub generates anchor for a heading of the page.
+func hasAnchor(page, anchor string) bool {
+	return slices.ContainsFunc(headingPattern.FindAllStringSubmatch(page, -1), func(h []string) bool {
+		return strings.ReplaceAll(nonSlugChars.ReplaceAllString(strings.ToLower(h[1]), ""), " ", "-") == anchor
+	})
+}
+
+// TestLinks checks that every relative link and anchor resolves.
+func TestDocLinksResolve(t *testing.T) {
+	for _, page := range allPages(t) {
+		for _, m := range linkPattern.FindAllStringSubmatch(readPage(t, page), -1) {
+			if strings.Contains(m[1], "://") || strings.HasPrefix(m[1], "mailto:") {
+				continue
+			}
+			file, anchor, _ := strings.Cut(m[1], "#")
+			target := page
+			if file != "" {
+				target = filepath.Join(filepath.Dir(page), file)
+			}
+			if _, err := os.Stat(target); err != nil {
+				t.Errorf("%s links to %s, which does not exist", page, m[1])
+				continue
+			}
+			if anchor != "" && strings.HasSuffix(target, ".md") && !hasAnchor(readPage(t, target), anchor) {
+				t.Errorf("%s links to %s, which has no such heading", page, m[1])
+			}
+		}
+	}
+}
+
+// TestIndex checks that the manual's index links to every page.
+func TestDocIndexLinksEveryPage(t *testing.T) {
+	index := readPage(t, repoRoot+"docs/README.md")
+	for _, page := range manualPages(t) {
+		name := strings.TrimPrefix(filepath.ToSlash(page), repoRoot+"docs/")
+		if name != "README.md" && !strings.Contains(index, "]("+name+")") {
+			t.Errorf("docs/README.md does not link to %s", name)
+		}
+	}
+}

@@ -1,0 +1,106 @@
+package demo
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// greet says what there is and where, with requests that the mesh answers.
+func (s *environment) printBanner(out io.Writer) {
+	m := s.mesh.Load()
+	from := "the built-in manifests (use -f to load your own)"
+	if len(s.opts.Paths) > 0 {
+		from = strings.Join(s.opts.Paths, ", ") + " (reloaded on changes)"
+	}
+	fmt.Fprintf(out, "waypoint %s/%s is ready, configured from %s\n\n", m.Waypoint.Namespace, m.Waypoint.Name, from)
+	for _, svc := range m.Services {
+		fmt.Fprintf(out, "  service  %s.%s  %s", svc.Name, svc.Namespace, svc.VIP)
+		for _, p := range svc.Ports {
+			fmt.Fprintf(out, " :%d", p.Number)
+		}
+		fmt.Fprintf(out, "  (%d pods)\n", len(m.Endpoints(svc)))
+	}
+	for _, p := range m.Policies {
+		fmt.Fprintf(out, "  policy   %s/%s  %s\n", p.Namespace, p.Name, p.Spec.GetAction())
+	}
+	in := "http://" + s.frontend.addr()
+	fmt.Fprintf(out, "\n  listen   %s\n", in)
+	s.printExamples(out, m, in)
+	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", s.admin.PrometheusAddr())
+	fmt.Fprintf(out, "  UI       http://%s   services and live requests\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n", s.collector.addr())
+	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
+}
+
+// showExamples writes requests that pass, one that is refused if there is one, and how to ask as somebody else and for something else.
+func (s *environment) printExamples(out io.Writer, m *manifests.Mesh, in string) {
+	service, port, err := findDestination(m, "")
+	defaultPod, clientErr := findClientPod(m, "")
+	if err != nil || clientErr != nil {
+		return // there is nothing to ask, or nobody to ask it
+	}
+	finder := &exampleFinder{mesh: m, service: service, port: port}
+	allowed := finder.find(defaultPod, true)
+	for _, other := range podsClientsFirst(m) {
+		if allowed == nil && other != defaultPod {
+			allowed = finder.find(other, true)
+		}
+	}
+	if allowed == nil {
+		fmt.Fprintf(out, "           found no request to %s that the policies allow\n", service.Name)
+		return
+	}
+	line := func(label string, e *exampleRequest) {
+		if e != nil {
+			fmt.Fprintf(out, "           %-32s%s\n", label, e.curlCommand(in))
+		}
+	}
+	line("allowed", allowed)
+	line("denied", finder.find(defaultPod, false))
+	for _, other := range podsClientsFirst(m) {
+		if e := finder.find(other, true); e != nil && other.Account != allowed.client.Account {
+			e.explicitClient = true
+			line("as another service account", e)
+			break
+		}
+	}
+	for _, other := range m.Services {
+		if other == service || len(other.Ports) == 0 || len(m.Endpoints(other)) == 0 {
+			continue
+		}
+		to := &exampleFinder{mesh: m, service: other, port: other.Ports[0].Number}
+		if e := to.find(defaultPod, true); e != nil {
+			e.service = other.Name + "." + other.Namespace
+			line("to another service", e)
+			break
+		}
+	}
+}
+
+// clients are the pods, those first that serve nothing.
+func podsClientsFirst(m *manifests.Mesh) []*manifests.Pod {
+	serves := map[*manifests.Pod]bool{}
+	for _, s := range m.Services {
+		for _, p := range m.Endpoints(s) {
+			serves[p] = true
+		}
+	}
+	all := slices.Clone(m.Pods)
+	slices.SortStableFunc(all, func(a, b *manifests.Pod) int {
+		switch {
+		case serves[a] == serves[b]:
+			return 0
+		case serves[b]:
+			return -1
+		}
+		return 1
+	})
+	return all
+}

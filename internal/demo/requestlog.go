@@ -1,0 +1,196 @@
+package demo
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// exchange is one request, as the client saw it and as the waypoint logged it.
+type requestRecord struct {
+	start     time.Time
+	client    *manifests.Pod
+	service   *manifests.Service
+	port      uint16
+	method    string
+	host      string
+	uri       string
+	header    map[string][]string
+	claims    map[string]any  // of a token that the demo has signed
+	mesh      *manifests.Mesh // by which it was decided
+	requestID string
+	status    int
+	instance  string // that answered; "" when none did
+	latency   time.Duration
+	err       error
+	logEntry  accessLogEntry
+}
+
+// logged are the fields of the access log that lines show.
+type accessLogEntry struct {
+	ID      string `json:"request_id"`
+	Details string `json:"details"`
+	Flags   string `json:"flags"`
+	Route   string `json:"route"`
+	Failure string `json:"failure"` // why it failed, if it did
+	Hint    string `json:"look_at"`
+}
+
+// lines joins what the client saw with what the waypoint's access log says, by x-request-id, and hands complete exchanges on.
+type requestLog struct {
+	file *os.File
+	quit chan struct{}
+	done chan struct{}
+
+	mu              sync.Mutex
+	pendingRequests map[string]*requestRecord    // seen by the client, not yet in the log
+	pendingEntries  map[string]accessLogEntry    // the other way round
+	watchers        map[chan *requestRecord]bool // who wants complete exchanges
+}
+
+// logEvery is how often the log is looked into. The waypoint writes it once a second.
+const logPollInterval = 50 * time.Millisecond
+
+func newRequestLog(path string) (*requestLog, error) {
+	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	l := &requestLog{file: f, quit: make(chan struct{}), done: make(chan struct{}),
+		pendingRequests: map[string]*requestRecord{}, pendingEntries: map[string]accessLogEntry{}, watchers: map[chan *requestRecord]bool{}}
+	go l.tailAccessLog()
+	return l, nil
+}
+
+func (l *requestLog) close() {
+	close(l.quit)
+	<-l.done
+	_ = l.file.Close()
+}
+
+func (l *requestLog) tailAccessLog() {
+	defer close(l.done)
+	var rest []byte
+	for {
+		b, err := io.ReadAll(l.file) // from where the last read ended
+		if err != nil {
+			return
+		}
+		rest = append(rest, b...)
+		for {
+			line, after, ok := bytes.Cut(rest, []byte("\n"))
+			if !ok {
+				break
+			}
+			rest = after
+			var e accessLogEntry
+			if json.Unmarshal(line, &e) == nil && e.ID != "" {
+				l.addLogEntry(e)
+			}
+		}
+		select {
+		case <-l.quit:
+			return
+		case <-time.After(logPollInterval):
+		}
+	}
+}
+
+// sameID leaves out the digit of a request id in which the tracing decision is kept.
+func requestIDKey(id string) string {
+	if len(id) == 36 {
+		return id[:14] + id[15:]
+	}
+	return id
+}
+
+func (l *requestLog) addLogEntry(e accessLogEntry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	key := requestIDKey(e.ID)
+	if x := l.pendingRequests[key]; x != nil {
+		delete(l.pendingRequests, key)
+		x.logEntry = e
+		l.notifyWatchers(x)
+		return
+	}
+	if len(l.pendingEntries) > 1000 { // nobody asked for these
+		clear(l.pendingEntries)
+	}
+	l.pendingEntries[key] = e
+}
+
+// add takes what the client saw.
+func (l *requestLog) addRequest(x *requestRecord) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	key := requestIDKey(x.requestID)
+	if e, ok := l.pendingEntries[key]; ok {
+		delete(l.pendingEntries, key)
+		x.logEntry = e
+		l.notifyWatchers(x)
+		return
+	}
+	if x.err != nil {
+		l.notifyWatchers(x) // it may never have reached the waypoint
+		return
+	}
+	l.pendingRequests[key] = x
+}
+
+func (l *requestLog) notifyWatchers(x *requestRecord) {
+	for w := range l.watchers {
+		select {
+		case w <- x:
+		default: // nobody reads: a line is not worth waiting for
+		}
+	}
+}
+
+// watch returns a channel of complete exchanges.
+func (l *requestLog) watch() chan *requestRecord {
+	c := make(chan *requestRecord, 1000)
+	l.mu.Lock()
+	l.watchers[c] = true
+	l.mu.Unlock()
+	return c
+}
+
+// text is the line for an exchange, with the reasons below it.
+func (x *requestRecord) format(explanation string) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s  %s  %s %s:%d%s  ", x.start.Format("15:04:05"), x.client.Account.Name, x.method, x.service.Name, x.port, x.uri)
+	switch {
+	case x.err != nil:
+		fmt.Fprintf(&b, "→ failed: %v", x.err)
+	case strings.HasPrefix(x.logEntry.Details, "rbac_access_denied"):
+		fmt.Fprintf(&b, "→ %d DENIED  %s", x.status, x.logEntry.Details)
+	default:
+		fmt.Fprintf(&b, "→ %d", x.status)
+		if x.instance != "" {
+			fmt.Fprintf(&b, " from %s", x.instance)
+		}
+		fmt.Fprintf(&b, "  %s", x.logEntry.Details)
+		if x.logEntry.Flags != "" && x.logEntry.Flags != "-" {
+			fmt.Fprintf(&b, " (%s)", x.logEntry.Flags)
+		}
+		if x.logEntry.Route != "" && x.logEntry.Route != "default" {
+			fmt.Fprintf(&b, "  route %s", x.logEntry.Route)
+		}
+	}
+	fmt.Fprintf(&b, "  %s\n", x.latency.Round(10*time.Microsecond))
+	if x.logEntry.Failure != "" && x.logEntry.Failure != "-" {
+		explanation = x.logEntry.Failure + "\n" + x.logEntry.Hint
+	}
+	for line := range strings.Lines(explanation) {
+		b.WriteString("          " + strings.TrimRight(line, "\n") + "\n")
+	}
+	return b.String()
+}

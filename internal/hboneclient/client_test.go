@@ -1,0 +1,44 @@
+package hboneclient
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
+)
+
+// Only the waypoint that was meant is spoken to.
+func TestVerifyWaypointCert(t *testing.T) {
+	mesh, err := ca.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	other, err := ca.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	shown, err := mesh.Issue("spiffe://cluster.local/ns/shop/sa/waypoint")
+	if err != nil {
+		t.Fatal(err)
+	}
+	leaf, err := x509.ParseCertificate(shown.Certificate[0])
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}}
+	for identity, good := range map[string]bool{
+		"": true, "spiffe://cluster.local/ns/shop/sa/waypoint": true, "ns/shop/sa/waypoint": true,
+		"spiffe://other.example/ns/shop/sa/waypoint": false, "ns/shop/sa/other": false, "sa/waypoint": false, "waypoint": false,
+	} {
+		if err := verifyWaypointCert(s, mesh.Pool(), identity); (err == nil) != good {
+			t.Errorf("%q: %v", identity, err)
+		}
+		if verifyWaypointCert(s, other.Pool(), identity) == nil {
+			t.Errorf("%q: the certificate of another mesh is taken", identity)
+		}
+	}
+	if verifyWaypointCert(&tls.ConnectionState{}, mesh.Pool(), "") == nil {
+		t.Error("no certificate is taken for one")
+	}
+}

@@ -1,0 +1,117 @@
+package cel
+
+import (
+	"encoding/binary"
+	"math"
+	"strconv"
+
+	"cel.dev/cel-go/common/types"
+	"cel.dev/cel-go/common/types/ref"
+	"cel.dev/cel-go/common/types/traits"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// Raw returns the value at a path of attributes, such as "request", "headers", "host", in the form in which Envoy hands it to Wasm plugins: text as it is, numbers in
+// eight bytes with the lowest first, times and durations in nanoseconds, maps and lists as pairs. ok is false if there is none.
+func (e *Env) Raw(r *telemetry.Record, path ...string) (value []byte, ok bool) {
+	defer func() { // as in eval
+		if recover() != nil {
+			value, ok = nil, false
+		}
+	}()
+	e.mu.Lock()
+	err := e.initOnce()
+	e.mu.Unlock()
+	if err != nil || len(path) == 0 {
+		return nil, false
+	}
+	top, ok := (&activation{e, r}).ResolveName(path[0])
+	if !ok {
+		return nil, false
+	}
+	v, _ := top.(ref.Val)
+	for _, name := range path[1:] {
+		switch at := v.(type) {
+		case traits.Mapper:
+			v, _ = at.Find(types.String(name))
+		case traits.Lister:
+			i, err := strconv.Atoi(name)
+			if err != nil {
+				return nil, false
+			}
+			v = at.Get(types.Int(i))
+		default:
+			return nil, false
+		}
+		if v == nil || types.IsUnknownOrError(v) {
+			return nil, false
+		}
+	}
+	return encodeForWasm(v)
+}
+
+func encodeForWasm(v ref.Val) ([]byte, bool) {
+	number := func(n uint64) ([]byte, bool) { return binary.LittleEndian.AppendUint64(nil, n), true }
+	switch v := v.(type) {
+	case types.String:
+		return []byte(v), true
+	case labelValue:
+		return []byte(v.String), true
+	case types.Bytes:
+		return v, true
+	case types.Bool:
+		if v {
+			return []byte{1}, true
+		}
+		return []byte{0}, true
+	case types.Int:
+		return number(uint64(v)) //nolint:gosec // the same bits
+	case types.Uint:
+		return number(uint64(v))
+	case types.Double:
+		return number(math.Float64bits(float64(v)))
+	case types.Duration:
+		return number(uint64(v.Duration)) //nolint:gosec // the same bits
+	case types.Timestamp:
+		return number(uint64(v.UnixNano())) //nolint:gosec // the same bits
+	case traits.Mapper:
+		var list [][2][]byte
+		for i := v.Iterator(); i.HasNext() == types.True; {
+			key := i.Next()
+			value, _ := v.Find(key)
+			k, _ := encodeForWasm(key)
+			t, ok := encodeForWasm(value)
+			if !ok {
+				return nil, false
+			}
+			list = append(list, [2][]byte{k, t})
+		}
+		return Pairs(list), true
+	case traits.Lister:
+		var list [][2][]byte
+		for i := v.Iterator(); i.HasNext() == types.True; {
+			t, ok := encodeForWasm(i.Next())
+			if !ok {
+				return nil, false
+			}
+			list = append(list, [2][]byte{t, nil})
+		}
+		return Pairs(list), true
+	}
+	return nil, false
+}
+
+// Pairs writes a list of pairs as Wasm plugins read it: how many there are, the lengths of all, then each with a zero behind it.
+func Pairs(list [][2][]byte) []byte {
+	out := binary.LittleEndian.AppendUint32(nil, uint32(len(list))) //nolint:gosec // far fewer
+	for _, p := range list {
+		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[0]))) //nolint:gosec // likewise
+		out = binary.LittleEndian.AppendUint32(out, uint32(len(p[1]))) //nolint:gosec // likewise
+	}
+	for _, p := range list {
+		out = append(append(out, p[0]...), 0)
+		out = append(append(out, p[1]...), 0)
+	}
+	return out
+}

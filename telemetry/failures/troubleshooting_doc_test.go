@@ -1,0 +1,115 @@
+package failures
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var updateDoc = flag.Bool("update", false, "write what the log says into docs/guides/troubleshooting.md")
+
+const troubleshootingDocPath = "../../docs/guides/troubleshooting.md"
+
+// entry is one cause on the page: its name, its title, and what the log says.
+var causeSectionPattern = regexp.MustCompile("(?s)\n### `(\\w+)`: ([^\n]*)\n\n```\n(.*?)```\n")
+
+// docs/guides/troubleshooting.md explains each cause once, and shows what the proxy's log really says: in the runs of e2e/fake/testdata, which have the
+// fault in a mesh with a real istiod, or for what is hard to bring about, in examples.
+func TestTroubleshootingDocMatchesMessages(t *testing.T) {
+	want := loggedMessagesByCause(t)
+	text, err := os.ReadFile(troubleshootingDocPath)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var explained []string
+	now := causeSectionPattern.ReplaceAllStringFunc(string(text), func(found string) string {
+		m := causeSectionPattern.FindStringSubmatch(found)
+		explained = append(explained, m[1])
+		var cause Cause
+		if err := cause.UnmarshalText([]byte(m[1])); err != nil || cause.Title() != m[2] {
+			t.Errorf("%s calls %s %q, and the proxy %q (%v)", troubleshootingDocPath, m[1], m[2], cause.Title(), err)
+		}
+		if want[m[1]] != m[3] && !*updateDoc {
+			t.Errorf("%s says of %s\n%swant\n%s", troubleshootingDocPath, m[1], m[3], want[m[1]])
+		}
+		return strings.TrimSuffix(found, m[3]+"```\n") + want[m[1]] + "```\n"
+	})
+	slices.Sort(explained)
+	all := slices.Sorted(slices.Values(causeNames[:]))
+	for _, cause := range all {
+		if want[cause] == "" {
+			t.Errorf("%s: there is neither a fixture nor an example", cause)
+		}
+	}
+	if !slices.Equal(explained, all) {
+		t.Errorf("%s explains\n%v\nand there are\n%v", troubleshootingDocPath, explained, all)
+	}
+	if *updateDoc {
+		if err := os.WriteFile(troubleshootingDocPath, []byte(now), 0o644); err != nil { //nolint:gosec // a document
+			t.Fatal(err)
+		}
+	}
+}
+
+// shown is what the log says of each cause.
+func loggedMessagesByCause(t *testing.T) map[string]string {
+	all := map[string]string{}
+	for c, f := range exampleFailures() {
+		all[c.String()] = formatMessageBlock(f.Reason(), f.LookAt())
+	}
+	fixtures, err := filepath.Glob("../../e2e/fake/testdata/failure-*.txt")
+	if err != nil || len(fixtures) == 0 {
+		t.Fatal("no fixtures", err)
+	}
+	const quoted = `("(?:[^"\\]|\\.)*")`
+	line := regexp.MustCompile(`(?m)^msg="(request|connection) failed" .* cause=(\w+) reason=` + quoted + ` look_at=` + quoted)
+	found := map[string]bool{} // true: of a request
+	for _, path := range fixtures {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range line.FindAllStringSubmatch(string(text), -1) {
+			cause, ofRequest := m[2], m[1] == "request"
+			reason, err1 := strconv.Unquote(m[3])
+			hint, err2 := strconv.Unquote(m[4])
+			if err1 != nil || err2 != nil {
+				t.Fatal(path, err1, err2)
+			}
+			if was, ok := found[cause]; !ok || ofRequest && !was { // the first one of a request, if there is one
+				all[cause], found[cause] = formatMessageBlock(reason, hint), ofRequest
+			}
+		}
+	}
+	for c := range exampleFailures() {
+		if _, ok := found[c.String()]; ok {
+			t.Errorf("%s: there is a fixture now, and the example can go", c)
+		}
+	}
+	return all
+}
+
+func formatMessageBlock(reason, hint string) string {
+	return wrapField("reason", reason) + wrapField("look_at", hint)
+}
+
+// wrap breaks a long line between words.
+func wrapField(name, text string) string {
+	const width = 130
+	var b strings.Builder
+	line := fmt.Sprintf("%-8s", name)
+	for word := range strings.FieldsSeq(text) {
+		if len(line)+len(word) >= width {
+			b.WriteString(line + "\n")
+			line = strings.Repeat(" ", 8)
+		}
+		line += " " + word
+	}
+	return b.String() + line + "\n"
+}

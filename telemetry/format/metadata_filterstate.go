@@ -1,0 +1,195 @@
+package format
+
+import (
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+var metadataSources = map[string]telemetry.MetadataSource{
+	"DYNAMIC":               telemetry.MetadataRequest,
+	"ROUTE":                 telemetry.MetadataRoute,
+	"CLUSTER":               telemetry.MetadataCluster,
+	"UPSTREAM_HOST":         telemetry.MetadataUpstreamHost,
+	"LISTENER":              telemetry.MetadataListener,
+	"LISTENER_FILTER_CHAIN": telemetry.MetadataListenerFilterChain,
+	"VIRTUAL_HOST":          telemetry.MetadataVirtualHost,
+}
+
+// anyMetadataOperator is %METADATA(SOURCE:namespace:key…)%.
+func compileMetadata(p token, o Options) (operator, error) {
+	name, rest, _ := strings.Cut(p.arg, ":")
+	source, ok := metadataSources[name]
+	if !ok {
+		return nil, fmt.Errorf("unknown metadata type %q", name)
+	}
+	if source == telemetry.MetadataListener || source == telemetry.MetadataListenerFilterChain {
+		if o.Report == nil {
+			return nil, fmt.Errorf("metadata of type %s is not supported", name)
+		}
+		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name + " is not supported, so the operator prints nothing")
+	}
+	return compileMetadataPath(source, rest, o)
+}
+
+// metadataOperator prints a value of Envoy metadata: text as it is, anything else as JSON.
+func compileMetadataPath(source telemetry.MetadataSource, arg string, o Options) (operator, error) {
+	path := strings.Split(arg, ":")
+	if arg == "" {
+		return nil, errors.New("the operator requires a metadata namespace in parentheses")
+	}
+	namespace, path := path[0], path[1:]
+	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace && (len(path) == 0 || path[0] == "reason") {
+		o.requestDetails(telemetry.WantReasons)
+	}
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		return appendMetadataValue(dst, r.MetadataValue(source, namespace, path))
+	}, nil
+}
+
+func appendMetadataValue(dst []byte, v *structpb.Value) ([]byte, valueKind) {
+	switch v := v.GetKind().(type) {
+	case nil, *structpb.Value_NullValue:
+		return dst, kindAbsent
+	case *structpb.Value_StringValue:
+		return append(dst, v.StringValue...), kindString
+	}
+	// Not a hot path: structs in logs are rare. A struct that cannot be marshalled (NaN, bad UTF-8) is absent, as in Envoy.
+	out, err := v.MarshalJSON()
+	if err != nil {
+		return dst, kindAbsent
+	}
+	return append(dst, compactJSON(out)...), kindRawJSON
+}
+
+// compact removes the random blanks that protojson puts between tokens on purpose.
+func compactJSON(b []byte) []byte {
+	out, quoted := b[:0], false
+	for i := 0; i < len(b); i++ {
+		c := b[i]
+		switch {
+		case quoted && c == '\\':
+			out = append(out, c, b[i+1])
+			i++
+			continue
+		case c == '"':
+			quoted = !quoted
+		case c == ' ' && !quoted:
+			continue
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+// filterStateOperator is %FILTER_STATE(key:PLAIN|TYPED|FIELD:name)%; without a form it is TYPED. The peers are taken from
+// the record itself; anything else from its FilterState.
+func compileFilterState(p token, _ Options) (operator, error) {
+	f := strings.SplitN(p.arg, ":", 3)
+	key, form, field := f[0], "TYPED", ""
+	if key == "" {
+		return nil, errors.New("the operator requires a filter state key in parentheses")
+	}
+	if len(f) > 1 {
+		form = f[1]
+	}
+	if len(f) > 2 {
+		field = f[2]
+	}
+	switch form {
+	case "PLAIN", "TYPED":
+		if field != "" {
+			return nil, fmt.Errorf("invalid argument %q: %s does not accept a field name", p.arg, form)
+		}
+	case "FIELD":
+		if field == "" {
+			return nil, fmt.Errorf("invalid argument %q: FIELD requires a field name", p.arg)
+		}
+	default:
+		return nil, fmt.Errorf("invalid argument %q: expected PLAIN, TYPED or FIELD:name", p.arg)
+	}
+	if _, isPeer := (&record{}).StatePeer(key); isPeer {
+		return compilePeerState(func(r *record) *telemetry.Peer { p, _ := r.StatePeer(key); return p }, form, field)
+	}
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		v, ok := "", false
+		switch form {
+		case "FIELD":
+			v, ok = r.StateField(key, field)
+		default:
+			v, ok = r.StateText(key)
+		}
+		if !ok || form == "TYPED" && telemetry.StateIsAddress(key) {
+			return dst, kindAbsent
+		}
+		if form == "TYPED" {
+			// Text objects serialise as a protobuf StringValue, whose JSON is a quoted string.
+			dst = append(dst, '"')
+			start := len(dst)
+			return append(escapeJSONInPlace(append(dst, v...), start), '"'), kindRawJSON
+		}
+		return append(dst, v...), kindString
+	}, nil
+}
+
+// grpcStats is the protobuf form of the counts, in which a zero is left out and a number of 64 bits is text. Envoy's text and JSON differ in
+// the names.
+func grpcStatsOperator(requests, responses string) operator {
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		start := len(dst)
+		for _, c := range [...]struct {
+			name string
+			n    uint64
+		}{{requests, r.RequestMessages}, {responses, r.ResponseMessages}} {
+			if c.n > 0 {
+				dst = append(append(append(dst, `,"`...), c.name...), `":"`...)
+				dst = append(strconv.AppendUint(dst, c.n, 10), '"')
+			}
+		}
+		if len(dst) == start {
+			return dst, kindAbsent
+		}
+		dst[start] = '{'
+		return append(dst, '}'), kindRawJSON
+	}
+}
+
+func compilePeerState(peer func(*record) *telemetry.Peer, form, field string) (operator, error) {
+	switch form {
+	case "FIELD":
+		getField, ok := telemetry.PeerFieldGetter(field)
+		if !ok {
+			return nil, fmt.Errorf("peer metadata has no field %q", field)
+		}
+		return stringOperator(func(r *record) string {
+			if p := peer(r); p != nil {
+				return getField(p)
+			}
+			return ""
+		}), nil
+	case "PLAIN":
+		return func(dst []byte, r *record) ([]byte, valueKind) {
+			if p := peer(r); p != nil {
+				return p.AppendText(dst), kindString
+			}
+			return dst, kindAbsent
+		}, nil
+	}
+	return func(dst []byte, r *record) ([]byte, valueKind) {
+		p := peer(r)
+		if p == nil {
+			return dst, kindAbsent
+		}
+		out, err := protojson.Marshal(p.Struct())
+		if err != nil {
+			return dst, kindAbsent
+		}
+		return append(dst, compactJSON(out)...), kindRawJSON
+	}, nil
+}

@@ -1,0 +1,105 @@
+package metrics
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+
+	"istio.io/api/envoy/extensions/stats"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// pairs returns a record for each pair of a client and a service.
+func clientServiceRecords(clients, services int) []telemetry.Record {
+	out := make([]telemetry.Record, 0, clients*services)
+	peers := make([]*telemetry.Peer, clients)
+	for i := range peers {
+		name := fmt.Sprintf("client-%d", i)
+		peers[i] = &telemetry.Peer{Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name, Version: "v1", Cluster: "Kubernetes"}
+	}
+	for s := range services {
+		name := fmt.Sprintf("service-%d", s)
+		service := &telemetry.Service{Host: name + ".default.svc.cluster.local", Name: name, Namespace: "default"}
+		to := &telemetry.Peer{Workload: name, Namespace: "default", CanonicalService: name, CanonicalRevision: "v1", App: name, Version: "v1", Cluster: "Kubernetes"}
+		for _, from := range peers {
+			r := httpRecord()
+			r.Source, r.Destination, r.Service, r.UpstreamCluster = from, to, service, ""
+			r.PeerPrincipal = "spiffe://cluster.local/ns/default/sa/" + from.Workload
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// Requests come from all pairs of many clients and services in turn.
+func BenchmarkObserveManyPeerPairs(b *testing.B) {
+	for _, services := range []int{10, 100, 1000} {
+		all := clientServiceRecords(100, services)
+		c, _ := NewMesh(MeshOptions{}).Chain(waypointStatsConfig)
+		for i := range all {
+			c.ObserveHTTP(&all[i])
+		}
+		b.Run(fmt.Sprint(100*services), func(b *testing.B) {
+			b.ReportAllocs()
+			b.ResetTimer()
+			b.RunParallel(func(pb *testing.PB) {
+				for i := 0; pb.Next(); i++ {
+					c.ObserveHTTP(&all[i*7919%len(all)])
+				}
+			})
+		})
+	}
+}
+
+// However many clients talk to however many services, every request is counted: those of the first pairs by themselves, up to the limit, and all others together.
+// The log says so once.
+func TestOverflowCountsEveryRequest(t *testing.T) {
+	var log strings.Builder
+	m := NewMesh(MeshOptions{MaxSeries: 1000, Now: fixedClock(testStartTime), Logger: slog.New(slog.NewTextHandler(&log, nil))})
+	c := mustNewChain(t, m, waypointStatsConfig)
+	all := clientServiceRecords(100, 100)
+	var wg sync.WaitGroup
+	for range 2 {
+		wg.Go(func() {
+			for i := range all {
+				c.ObserveHTTP(&all[i])
+			}
+		})
+	}
+	wg.Wait()
+	var counted uint64
+	for _, cell := range m.cells {
+		if cell.id.metric == requestsTotal {
+			counted += cell.sum.Load()
+		}
+	}
+	keys := 0
+	m.forEachShard(func(s *shard) { keys += len(s.entries) })
+	if counted != 20_000 || len(m.byLabels) != 1000 || keys > 10_000 {
+		t.Errorf("%d of 20,000 requests are counted, in %d label sets, with %d keys", counted, len(m.byLabels), keys)
+	}
+	if n := strings.Count(log.String(), "label_sets=1000"); n != 1 {
+		t.Errorf("the log says it %d times: %s", n, log.String())
+	}
+}
+
+// Labels that a Telemetry resource takes away make few sets of many pairs: none of them is counted with others.
+func TestManyPairsInFewLabelSets(t *testing.T) {
+	m := NewMesh(MeshOptions{MaxSeries: 200, Now: fixedClock(testStartTime)})
+	c := mustNewChain(t, m, statsConfigWith(&stats.MetricConfig{TagsToRemove: []string{"source_workload", "source_canonical_service", "source_app", "source_principal"}}))
+	all := clientServiceRecords(100, 100)
+	for range 2 {
+		for i := range all {
+			c.ObserveHTTP(&all[i])
+		}
+	}
+	if card := m.Cardinality(); card.LabelSets != 100 || card.Refused != 0 {
+		t.Errorf("%d label sets, %d refused", card.LabelSets, card.Refused)
+	}
+	if got := renderMetrics(t, m); strings.Count(got, "} 200\n") < 100 {
+		t.Error("a service's requests are not all in its series")
+	}
+}

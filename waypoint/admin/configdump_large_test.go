@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// A listener that is written chain by chain reads as one that is written as a whole, and shows no key.
+func TestDumpStreamsLargeListener(t *testing.T) {
+	const key = "a private key"
+	l := &listenerv3.Listener{Name: "main_internal", PerConnectionBufferLimitBytes: wrapperspb.UInt32(1 << 20), TrafficDirection: corev3.TrafficDirection_INBOUND}
+	for i := range 1500 {
+		c := &listenerv3.FilterChain{Name: fmt.Sprint("chain ", i), FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{strings.Repeat("s", 1000)}}}
+		if i == 700 {
+			c.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: packAny(t, &tlsv3.DownstreamTlsContext{
+				CommonTlsContext: &tlsv3.CommonTlsContext{TlsCertificates: []*tlsv3.TlsCertificate{{
+					PrivateKey: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: key}},
+				}}},
+			})}}
+		}
+		l.FilterChains = append(l.FilterChains, c)
+	}
+	a := packAny(t, l)
+	if len(a.GetValue()) <= maxWholeDecodeBytes {
+		t.Fatal("not large")
+	}
+	redactMessage(l.ProtoReflect(), false)
+	section := func(a *anypb.Any) proto.Message {
+		return &adminv3.ListenersConfigDump{VersionInfo: "1", DynamicListeners: []*adminv3.ListenersConfigDump_DynamicListener{{
+			Name: "main_internal", ActiveState: &adminv3.ListenersConfigDump_DynamicListenerState{VersionInfo: "2", Listener: a},
+		}}}
+	}
+	var got, want bytes.Buffer
+	if err := writeDump(&got, []proto.Message{section(redact(a))}); err != nil {
+		t.Fatal(err)
+	}
+	whole, err := marshalProtoJSON(&adminv3.ConfigDump{Configs: []*anypb.Any{packAny(t, section(packAny(t, l)))}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := json.Indent(&want, whole, "", jsonIndent); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := got.String(), want.String()+"\n"; got != want {
+		at := 0
+		for at < min(len(got), len(want)) && got[at] == want[at] {
+			at++
+		}
+		t.Errorf("from byte %d on:\n%.300s\nwant\n%.300s", at, got[max(at-100, 0):], want[max(at-100, 0):])
+	}
+	if strings.Contains(got.String(), key) || !strings.Contains(got.String(), redactedText) {
+		t.Error("the key is in the dump")
+	}
+}
+
+func packAny(t *testing.T, m proto.Message) *anypb.Any {
+	t.Helper()
+	a, err := anypb.New(m)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return a
+}
+
+// How much memory it takes to write the listener of so many services.
+func BenchmarkDumpLargeListener(b *testing.B) {
+	for _, n := range []int{100, 1000, 10000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			l := &listenerv3.Listener{Name: "main_internal"}
+			for i := range n {
+				l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: fmt.Sprint(i), FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{strings.Repeat("s", 4000)}}})
+			}
+			a, err := anypb.New(l)
+			if err != nil {
+				b.Fatal(err)
+			}
+			b.ReportAllocs()
+			for b.Loop() {
+				d := &dumpWriter{w: new(discardWriter)}
+				if d.writeMessage(redact(a).ProtoReflect(), ""); d.err != nil {
+					b.Fatal(d.err)
+				}
+			}
+		})
+	}
+}
+
+type discardWriter struct{}
+
+func (*discardWriter) Write(b []byte) (int, error) { return len(b), nil }
+
+// An extension of more than a megabyte, such as the routes of a very large service, does not end the dump.
+func TestDumpHandlesLargeExtension(t *testing.T) {
+	name := strings.Repeat("s", maxWholeDecodeBytes+1)
+	l := &listenerv3.Listener{Name: "main_internal", FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
+		ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: packAny(t, &hcmv3.HttpConnectionManager{StatPrefix: name})},
+	}}}}}
+	var got bytes.Buffer
+	section := &adminv3.ListenersConfigDump{StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: packAny(t, l)}}}
+	if err := writeDump(&got, []proto.Message{section}); err != nil {
+		t.Fatal(err)
+	}
+	if !json.Valid(got.Bytes()) || !strings.Contains(got.String(), `"stat_prefix": "`+name+`"`) {
+		t.Errorf("%.600s", got.String())
+	}
+}

@@ -1,0 +1,56 @@
+package admin
+
+import (
+	"slices"
+
+	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// routeSection lists the routes that came by RDS, and under static_route_configs those that stand in the listeners: for Envoy they
+// are static, and a waypoint has hardly any other. There is one per HTTP connection manager, so names repeat.
+func (s *Server) routeSection(names nameFilter) proto.Message {
+	d := &adminv3.RoutesConfigDump{}
+	for _, e := range s.sources.XDS().Snapshot(xdsclient.TypeListener).Entries {
+		l := &listenerv3.Listener{}
+		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), l) != nil {
+			continue
+		}
+		for _, r := range inlineRoutes(l, names) {
+			d.StaticRouteConfigs = append(d.StaticRouteConfigs, &adminv3.RoutesConfigDump_StaticRouteConfig{
+				RouteConfig: redact(r), LastUpdated: timestampOrNil(e.LastUpdated),
+			})
+		}
+	}
+	for _, e := range filterEntries(s.sources.XDS().Snapshot(xdsclient.TypeRoute), names) {
+		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{ErrorState: errorState(e.Failure), LastUpdated: timestampOrNil(e.LastUpdated)}
+		r.VersionInfo, r.RouteConfig = acceptedVersion(e)
+		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
+	}
+	return d
+}
+
+// inlineRoutes finds the route configurations in a listener's HTTP connection managers, in the order of the chains.
+func inlineRoutes(l *listenerv3.Listener, names nameFilter) []*anypb.Any {
+	var out []*anypb.Any
+	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
+		for _, f := range chain.GetFilters() {
+			m := &hcmv3.HttpConnectionManager{}
+			if f.GetTypedConfig().UnmarshalTo(m) != nil || m.GetRouteConfig() == nil {
+				continue
+			}
+			if !names(m.GetRouteConfig().GetName()) {
+				continue
+			}
+			if a, err := anypb.New(m.GetRouteConfig()); err == nil { // it was decoded a moment ago
+				out = append(out, a)
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,150 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+// gather decodes every replica's JSON response, in the order of the pod names.
+// If that fails, it writes an error response and returns false.
+func gatherJSON[T any](d dashboard, w http.ResponseWriter, r *http.Request, path string) ([]T, bool) {
+	bodies, err := d.replicas.Get(r.Context(), path)
+	values := make([]T, len(bodies))
+	for i, pod := range slices.Sorted(maps.Keys(bodies)) {
+		if decodeErr := json.Unmarshal(bodies[pod], &values[i]); decodeErr != nil {
+			err = fmt.Errorf("pod %s: %w", pod, decodeErr)
+		}
+	}
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+	}
+	return values, err == nil
+}
+
+// union appends the elements of more that list does not contain.
+func union[T any](list, more []T) []T {
+	seen := map[string]bool{}
+	for _, v := range list {
+		seen[fmt.Sprint(v)] = true
+	}
+	for _, v := range more {
+		if !seen[fmt.Sprint(v)] {
+			list = append(list, v)
+		}
+	}
+	return list
+}
+
+// census reports everything that any replica reports.
+func (d dashboard) serveSupportReport(w http.ResponseWriter, r *http.Request) {
+	all, ok := gatherJSON[supportReport](d, w, r, "/census?format=json")
+	if !ok {
+		return
+	}
+	merged := &all[0]
+	for _, c := range all[1:] {
+		merged.Fields, merged.Notes = union(merged.Fields, c.Fields), union(merged.Notes, c.Notes)
+		merged.LastGood, merged.FailedParts = union(merged.LastGood, c.LastGood), union(merged.FailedParts, c.FailedParts)
+		merged.Settings = union(merged.Settings, c.Settings)
+	}
+	if r.URL.Query().Get("format") == "json" {
+		writeJSONValue(w, merged)
+		return
+	}
+	w.Header().Set("Content-Type", contentTypeText)
+	merged.writeText(w)
+}
+
+func (d dashboard) serveCerts(w http.ResponseWriter, r *http.Request) {
+	type certificates struct {
+		Certificates []json.RawMessage `json:"certificates"`
+	}
+	all, ok := gatherJSON[certificates](d, w, r, "/certs")
+	if !ok {
+		return
+	}
+	var merged certificates
+	for _, c := range all {
+		merged.Certificates = append(merged.Certificates, c.Certificates...)
+	}
+	writeJSONValue(w, merged)
+}
+
+func (d dashboard) serveServices(w http.ResponseWriter, r *http.Request) {
+	all, ok := gatherJSON[[]*serviceStatus](d, w, r, "/services?host="+url.QueryEscape(r.URL.Query().Get("host")))
+	if !ok {
+		return
+	}
+	byHost := map[string]*serviceStatus{}
+	for _, s := range slices.Concat(all...) {
+		if merged := byHost[s.Host]; merged != nil {
+			merged.merge(s)
+		} else {
+			byHost[s.Host] = s
+		}
+	}
+	out := []*serviceStatus{}
+	for _, host := range slices.Sorted(maps.Keys(byHost)) {
+		out = append(out, byHost[host])
+	}
+	writeJSONValue(w, out)
+}
+
+// merge adds another replica's view of the service. All replicas share the same
+// endpoints, so the request counts are added and the worst health is kept.
+func (v *serviceStatus) merge(other *serviceStatus) {
+	v.Endpoints, v.Healthy = max(v.Endpoints, other.Endpoints), min(v.Healthy, other.Healthy)
+	v.ConfigErrors, v.Policies = union(v.ConfigErrors, other.ConfigErrors), union(v.Policies, other.Policies)
+	v.Routes = union(v.Routes, other.Routes)
+	index := map[[2]string]int{}
+	for i, e := range v.EndpointDetails {
+		index[[2]string{e.Cluster, e.Address}] = i
+	}
+	for _, e := range other.EndpointDetails {
+		i, known := index[[2]string{e.Cluster, e.Address}]
+		if !known {
+			v.EndpointDetails = append(v.EndpointDetails, e)
+			continue
+		}
+		sum := &v.EndpointDetails[i]
+		sum.Active, sum.Requests, sum.Errors = sum.Active+e.Active, sum.Requests+e.Requests, sum.Errors+e.Errors
+		if e.Health != healthyFlag {
+			sum.Health = e.Health
+		}
+	}
+}
+
+// metrics lists the samples of all replicas. It labels them instead of adding
+// them, because the sum of most gauges has no meaning.
+func (d dashboard) serveMetrics(w http.ResponseWriter, r *http.Request) {
+	path := "/stats/prometheus"
+	if filter := r.URL.Query().Get("filter"); filter != "" {
+		path += "?filter=" + url.QueryEscape(filter)
+	}
+	bodies, err := d.replicas.Get(r.Context(), path)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+		return
+	}
+	var lines []string
+	for pod, body := range bodies {
+		for line := range strings.Lines(string(body)) {
+			end := strings.IndexAny(line, "{ ")
+			if end <= 0 || line[0] == '#' {
+				continue
+			}
+			rest := "}" + line[end:]
+			if line[end] == '{' {
+				rest = "," + line[end+1:]
+			}
+			lines = append(lines, fmt.Sprintf("%s{replica=%q%s", line[:end], pod, rest))
+		}
+	}
+	slices.Sort(lines)
+	writeResponse(w, http.StatusOK, contentTypeText, strings.Join(lines, ""))
+}

@@ -1,0 +1,40 @@
+package admin
+
+import (
+	"cmp"
+	"net/http"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"time"
+
+	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// serverInfoPage answers /server_info: envoy.admin.v3.ServerInfo. Scripts read state and version.
+func (s *Server) serveServerInfo(w http.ResponseWriter, _ *http.Request) {
+	uptime := durationpb.New(time.Since(s.sources.Started()).Truncate(time.Second))
+	writeProtoJSON(w, &adminv3.ServerInfo{
+		Version: s.versionString(), State: s.state(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
+		HotRestartVersion: hotRestartVersion, Node: s.sources.Node(),
+		CommandLineOptions: &adminv3.CommandLineOptions{
+			Concurrency: uint32(runtime.GOMAXPROCS(0)), //nolint:gosec // a number of threads
+			LogLevel:    s.loggers.levelName(mainLogger), ServiceCluster: s.sources.Node().GetCluster(), ServiceNode: s.sources.Node().GetId(),
+			ServiceZone: s.sources.Node().GetLocality().GetZone(), DisableHotRestart: true, DrainStrategy: adminv3.CommandLineOptions_Immediate,
+			Mode: adminv3.CommandLineOptions_Serve,
+		},
+	})
+}
+
+// version has Envoy's five parts: revision, version, state of the source tree, kind of build, TLS library.
+func (s *Server) versionString() string {
+	tree := "Clean"
+	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "vcs.modified", Value: "true"}) {
+		tree = "Modified"
+	}
+	return cmp.Or(s.sources.Revision, "0") + "/" + s.sources.Version + "/" + tree + "/RELEASE/" + runtime.Version()
+}
+
+// hotRestart is Envoy's word for not having it.
+const hotRestartVersion = "disabled"

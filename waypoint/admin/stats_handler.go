@@ -1,0 +1,32 @@
+package admin
+
+import (
+	"net/http"
+)
+
+// statsPage answers /stats. usedonly changes nothing: a stat is made when it is first used. Istio's metrics have labels and appear
+// in the Prometheus format only.
+func (s *Server) serveStats(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	if q.Get("format") == "prometheus" {
+		withSeriesFilter(s.sources.Registry().ProxyHandler()).ServeHTTP(w, r)
+		return
+	}
+	re, ok := parseFilterParam(w, r)
+	if !ok {
+		return
+	}
+	keep := func(name string) bool { return re == nil || re.MatchString(name) }
+	write := s.sources.Registry().Stats.WriteText
+	contentType := contentTypeText
+	switch format := q.Get("format"); format {
+	case "", "text":
+	case "json":
+		write, contentType = s.sources.Registry().Stats.WriteJSON, contentTypeJSON
+	default:
+		http.Error(w, "unknown format "+format+"; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", contentType)
+	_ = write(w, keep) // fails only if the client has gone
+}

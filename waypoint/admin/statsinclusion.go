@@ -1,0 +1,139 @@
+package admin
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+)
+
+// inclusion is the statistics that the annotations sidecar.istio.io/statsInclusion… or ProxyConfig.proxyStatsMatcher ask for. Istio keeps
+// few of Envoy's by default, and none of clusters and listeners: with thousands of services they would be most of a scrape.
+type statsMatcher []statsPattern
+
+type statsPattern struct {
+	setting, text string
+	matches       func(name string) bool
+}
+
+func newStatsMatcher(requested bootstrap.StatsInclusion) (list statsMatcher) {
+	for _, p := range requested.Prefixes {
+		list = append(list, statsPattern{"statsInclusionPrefixes", p, func(name string) bool { return strings.HasPrefix(name, p) }})
+	}
+	for _, p := range requested.Suffixes {
+		list = append(list, statsPattern{"statsInclusionSuffixes", p, func(name string) bool { return strings.HasSuffix(name, p) }})
+	}
+	for _, p := range requested.Regexps {
+		re, err := regexp.Compile(`^(?:` + p + `)$`) // of the whole name, as Envoy
+		list = append(list, statsPattern{"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) }})
+	}
+	return list
+}
+
+func (list statsMatcher) matches(name string) bool {
+	return slices.ContainsFunc(list, func(p statsPattern) bool { return p.matches(name) })
+}
+
+// without reports the patterns that no statistic here has a name for: those of stats, and those of candidates, which would be shown if
+// they were asked for.
+func (list statsMatcher) reportUnmatched(stats *metrics.Stats, candidates metrics.Source) (out []bootstrap.SettingReport) {
+	if len(list) == 0 {
+		return nil
+	}
+	matched := make([]bool, len(list))
+	markMatches := func(name string) {
+		for i := range list {
+			matched[i] = matched[i] || list[i].matches(name)
+		}
+	}
+	stats.Names(markMatches)
+	candidates(func(_ uint64, _ bool, template string, values ...string) {
+		markMatches(envoyStatName(template, values))
+	})
+	for i := range list {
+		if !matched[i] {
+			out = append(out, bootstrap.SettingReport{
+				Setting: "annotation sidecar.istio.io/" + list[i].setting + " or ProxyConfig.proxyStatsMatcher", Value: list[i].text,
+				Reason: "matches no statistic that gowaypoint exports with the active configuration",
+			})
+		}
+	}
+	return out
+}
+
+// registerIncluded shows what is asked for of the statistics of clusters and of the HBONE port.
+func (s *Server) registerOptionalStats() {
+	if len(s.optionalStats) == 0 {
+		return
+	}
+	s.sources.Registry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
+		s.collectOptionalStats(func(value uint64, isCounter bool, template string, values ...string) {
+			if s.optionalStats.matches(envoyStatName(template, values)) {
+				add(value, isCounter, template, values...)
+			}
+		})
+	})
+}
+
+// envoyName is a statistic's name as the patterns see it: istiod gives clusters a name for statistics that ends with a semicolon.
+func envoyStatName(template string, values []string) string {
+	if rest, ok := strings.CutPrefix(template, "cluster.{cluster_name}"); ok {
+		return "cluster." + values[0] + ";" + rest
+	}
+	_, rest, _ := strings.Cut(template, "}")
+	return "listener." + strings.ReplaceAll(values[0], ":", "_") + rest
+}
+
+// clusterStats are the statistics of clusters and of the HBONE port that we have, by Envoy's names.
+func (s *Server) collectOptionalStats(add func(value uint64, isCounter bool, template string, values ...string)) {
+	for name, c := range s.sources.Clusters().All() {
+		counter := func(stat string, v uint64) { add(v, true, "cluster.{cluster_name}."+stat, name) }
+		gauge := func(stat string, v int64) { add(clampToUint64(v), false, "cluster.{cluster_name}."+stat, name) }
+		st := &c.Stats
+		counter("upstream_rq_total", st.RequestsTotal.Load())
+		gauge("upstream_rq_active", st.RequestsActive.Load())
+		gauge("upstream_rq_pending_active", st.PendingActive.Load())
+		counter("upstream_rq_pending_overflow", st.Overflows.Load())
+		counter("upstream_rq_timeout", st.Timeouts.Load())
+		counter("upstream_rq_retry", st.RetriesTotal.Load())
+		counter("upstream_rq_retry_overflow", st.RetryOverflows.Load())
+		counter("upstream_cx_overflow", st.SessionOverflows.Load())
+		counter("upstream_cx_total", st.ConnectionsTotal.Load())
+		gauge("upstream_cx_active", st.ConnectionsActive.Load())
+		counter("upstream_cx_connect_fail", st.ConnectFailures.Load())
+		counter("upstream_cx_none_healthy", st.NoneHealthy.Load())
+		counter("outlier_detection.ejections_enforced_total", st.Ejections.Load())
+		counter("outlier_detection.ejections_overflow", st.EjectionsOverflow.Load())
+		hosts, ejected := c.Hosts(), int64(0)
+		for _, h := range hosts {
+			if h.Ejected() {
+				ejected++
+			}
+		}
+		gauge("membership_total", int64(len(hosts)))
+		gauge("outlier_detection.ejections_active", ejected)
+		breaker := func(open, remaining string, active int64, limit uint32) {
+			left := int64(limit) - max(active, 0)
+			gauge("circuit_breakers.default."+open, int64(boolToUint64(left <= 0)))
+			gauge("circuit_breakers.default."+remaining, left)
+		}
+		l := c.Config().CircuitBreakers
+		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
+		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
+		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
+		if l.RetryBudget == nil { // else the limit depends on the requests in flight
+			breaker("rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries)
+		}
+	}
+	for _, l := range s.sources.CompiledConfig().Listeners {
+		if len(l.Addresses) > 0 { // one port serves HBONE, and its connections are counted together
+			address := strings.ReplaceAll(l.Addresses[0].String(), ":", "_")
+			accepted, active := s.sources.Connections()
+			add(accepted, true, "listener.{listener_address}.downstream_cx_total", address)
+			add(clampToUint64(active), false, "listener.{listener_address}.downstream_cx_active", address)
+			return
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"text/tabwriter"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// censusPage answers /census: what is set in the configuration in force and not honoured, parts that serve nobody, remarks, and
+// settings of the start that have no effect; with ?format=json as JSON.
+func (s *Server) serveSupportReport(w http.ResponseWriter, r *http.Request) {
+	c := s.buildSupportReport()
+	if r.URL.Query().Get("format") == "json" {
+		writeJSONValue(w, c)
+		return
+	}
+	w.Header().Set("Content-Type", contentTypeText)
+	c.writeText(w)
+}
+
+// census is the page's content; its JSON names are an interface.
+type supportReport struct {
+	Counts      map[string]int            `json:"counts"` // fields set, by class
+	Fields      []config.UnsupportedField `json:"fields"`
+	LastGood    []config.FailedPart       `json:"behind"` // in their place the last good version serves
+	FailedParts []config.FailedPart       `json:"refusals"`
+	Notes       []config.Note             `json:"notes"`
+	Settings    []bootstrap.SettingReport `json:"settings"`
+}
+
+func (s *Server) buildSupportReport() *supportReport {
+	rep := s.sources.Report()
+	c := &supportReport{ // none is [] in JSON
+		Counts: map[string]int{}, Fields: append([]config.UnsupportedField{}, rep.UnsupportedFields...), LastGood: []config.FailedPart{}, FailedParts: []config.FailedPart{},
+		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.SettingReport{}, s.sources.IgnoredSettings, s.optionalStats.reportUnmatched(s.sources.Registry().Stats, s.collectOptionalStats)),
+	}
+	for class, n := range rep.Counts {
+		c.Counts[xdsfields.SupportClass(class).String()] = n //nolint:gosec // an index of a short array
+	}
+	for _, p := range s.sources.Problems().Current() {
+		switch part := (config.FailedPart{Resource: p.Affects, Reason: p.Reason}); p.Kind {
+		case problems.ConfigStale:
+			c.LastGood = append(c.LastGood, part)
+		case problems.ConfigFailsClosed:
+			c.FailedParts = append(c.FailedParts, part)
+		}
+	}
+	return c
+}
+
+func (c *supportReport) writeText(w http.ResponseWriter) {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
+	line("fields set in the active configuration, by level of support (class):")
+	for class := xdsfields.Supported; class <= xdsfields.FailClosed; class++ {
+		line("  %s\t%d", class, c.Counts[class.String()])
+	}
+	line("\nunsupported or ignored fields: %d", len(c.Fields))
+	if len(c.Fields) > 0 {
+		line("  CLASS\tCOUNT\tFIELD\tWHY\tRESOURCE\tEXAMPLE")
+	}
+	for _, f := range c.Fields {
+		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Reason, f.Resource, f.Example)
+	}
+	line("\nresources still using their last valid version: %d", len(c.LastGood))
+	for _, b := range c.LastGood {
+		line("  %s\t%s", b.Resource, b.Reason)
+	}
+	line("\nparts that fail closed: %d", len(c.FailedParts))
+	for _, r := range c.FailedParts {
+		line("  %s\t%s", r.Resource, r.Reason)
+	}
+	line("\nnotes: %d", len(c.Notes))
+	for _, n := range c.Notes {
+		line("  %s\t%s", n.Resource, n.Text)
+	}
+	line("\nignored settings: %d", len(c.Settings))
+	for _, s := range c.Settings {
+		line("  %s\t%s\t%s", s.Setting, s.Value, s.Reason)
+	}
+	_ = t.Flush() // fails only if the client has gone
+}

@@ -1,0 +1,386 @@
+package admin
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"io"
+	"log/slog"
+	"math/big"
+	"net"
+	"net/http"
+	"net/netip"
+	"net/url"
+	"os"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"github.com/envoyproxy/go-control-plane/pkg/cache/types"
+	"github.com/envoyproxy/go-control-plane/pkg/cache/v3"
+	serverv3 "github.com/envoyproxy/go-control-plane/pkg/server/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin" // the messages of filters, as the program links them
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// world is a waypoint without its data path: resources of a real istiod come over a real stream, and fill the real compiler, cluster
+// manager and secret store that the pages show.
+type testEnv struct {
+	t        *testing.T
+	sent     map[string]map[string]proto.Message // by type URL and name
+	client   *xdsclient.Client
+	compiler *config.Compiler
+	clusters *cluster.Manager
+	secrets  *identity.Store
+	report   atomic.Pointer[config.Report]
+	server   *Server
+	log      *lockedBuffer
+
+	mu  sync.Mutex
+	res config.Resources
+
+	readyErr     atomic.Pointer[error]
+	draining     atomic.Bool
+	drained      chan bool // skip_exit
+	quit         chan struct{}
+	reopenResult chan error // what opening logs anew comes to
+}
+
+const nodeID = "waypoint~10.0.0.1~w.ns~ns.svc.cluster.local"
+
+// badListener is sent by the control plane and rejected.
+const badListener = "bad"
+
+// newWorld serves samples, and what extra adds, and waits until all of it has arrived.
+func newTestEnv(t *testing.T, extra ...proto.Message) *testEnv {
+	w := &testEnv{
+		t: t, sent: map[string]map[string]proto.Message{}, compiler: config.New(config.Options{}), log: &lockedBuffer{},
+		drained: make(chan bool, 1), quit: make(chan struct{}, 1), reopenResult: make(chan error, 1),
+	}
+	logger := slog.New(slog.NewTextHandler(w.log, nil))
+	for _, f := range []string{"cds", "eds", "lds"} {
+		w.loadSample("testdata/" + f + ".json")
+	}
+	for _, m := range w.sent[xdsclient.TypeCluster] { // istiod answers for each name that it is asked for
+		if name := m.(*clusterv3.Cluster).GetEdsClusterConfig().GetServiceName(); name != "" && w.sent[xdsclient.TypeEndpoint][name] == nil {
+			w.addResource(&endpointv3.ClusterLoadAssignment{ClusterName: name})
+		}
+	}
+	for _, m := range extra {
+		w.addResource(m)
+	}
+	w.report.Store(&config.Report{})
+	w.clusters = cluster.NewManager(cluster.Options{Logger: logger})
+	t.Cleanup(w.clusters.Close)
+	w.secrets = identity.NewStore(identity.StoreOptions{})
+	t.Cleanup(w.secrets.Close)
+	w.fillSecrets()
+
+	client, err := xdsclient.New(xdsclient.Config{
+		Target: w.startControlPlane(), Plaintext: true, Node: &corev3.Node{Id: nodeID}, Logger: logger,
+		Wildcard: []string{xdsclient.TypeCluster, xdsclient.TypeListener, xdsclient.TypeWorkload},
+	}, w)
+	if err != nil {
+		t.Fatal(err)
+	}
+	w.client = client
+
+	ctx, cancel := context.WithCancel(context.Background())
+	w.server = New(w.sources(), Options{
+		AdminAddr: "127.0.0.1:0", StatusAddr: ":0", HealthAddr: ":0", PrometheusAddr: ":0", Logger: logger,
+	})
+	if err := w.server.Listen(); err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	wg.Go(func() { _ = client.Run(ctx) }) // ends with ctx
+	wg.Go(func() {
+		if err := w.server.Run(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+	t.Cleanup(func() { cancel(); wg.Wait() })
+	w.waitUntil("all resources", func() bool {
+		for url, m := range w.sent {
+			if len(client.Snapshot(url).Entries) != len(m) {
+				return false
+			}
+		}
+		return true
+	})
+	return w
+}
+
+func (w *testEnv) sources() Sources {
+	return Sources{
+		Proxy:   &fakeProxy{testEnv: w, started: time.Now(), registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil)},
+		Version: "1.2.3", Revision: "0123456789abcdef",
+		IgnoredSettings: []bootstrap.SettingReport{{Setting: "env FOO", Value: "bar", Reason: "has no effect here", Warn: true}},
+		Quit:            func() { w.quit <- struct{}{} },
+		LogLevel:        &slog.LevelVar{},
+	}
+}
+
+// proxy is a world as one Server sees it, which needs a registry of its own.
+type fakeProxy struct {
+	*testEnv
+	started  time.Time
+	registry *metrics.Registry
+	tap      tap.Tap
+}
+
+func (p *fakeProxy) Node() *corev3.Node           { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
+func (p *fakeProxy) Started() time.Time           { return p.started }
+func (p *fakeProxy) XDS() *xdsclient.Client       { return p.client }
+func (p *fakeProxy) Secrets() *identity.Store     { return p.secrets }
+func (p *fakeProxy) Clusters() *cluster.Manager   { return p.clusters }
+func (p *fakeProxy) Registry() *metrics.Registry  { return p.registry }
+func (p *fakeProxy) Report() *config.Report       { return p.report.Load() }
+func (p *fakeProxy) Failures() *diagnosis.Log     { return diagnosis.NewLog(eventlog.New(nil)) }
+func (p *fakeProxy) Tap() *tap.Tap                { return &p.tap }
+func (p *fakeProxy) Workloads() int               { return 7 }
+func (p *fakeProxy) Connections() (uint64, int64) { return 7, 3 }
+func (p *fakeProxy) Draining() bool               { return p.draining.Load() }
+func (p *fakeProxy) StartDrain(skipExit bool)     { p.drained <- skipExit }
+func (p *fakeProxy) ReopenLogs() error            { return <-p.reopenResult }
+
+func (p *fakeProxy) CompiledConfig() *compiled.Config {
+	return &compiled.Config{Listeners: []*compiled.Listener{{
+		Name: "connect_terminate", Addresses: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008")},
+	}}}
+}
+
+func (p *fakeProxy) Problems() *problems.List {
+	return problems.New(nil, nil, func() (list []problems.Problem) {
+		for _, b := range p.Report().Unapplied {
+			one := problems.Problem{Kind: problems.ConfigFailsClosed, Reason: b.Reason, Affects: b.Resource, Serves: problems.ServesNone}
+			if b.UsesLastGood {
+				one.Kind, one.Serves = problems.ConfigStale, problems.ServesLastGood
+			}
+			list = append(list, one)
+		}
+		return list
+	})
+}
+
+func (p *fakeProxy) Ready() error {
+	if err := p.readyErr.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// sample reads a DiscoveryResponse.
+func (w *testEnv) loadSample(file string) {
+	text, err := os.ReadFile(file)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	var r discoveryv3.DiscoveryResponse
+	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(text, &r); err != nil {
+		w.t.Fatal(file, err)
+	}
+	for _, a := range r.GetResources() {
+		m, err := a.UnmarshalNew()
+		if err != nil {
+			w.t.Fatal(file, err)
+		}
+		w.addResource(m)
+	}
+}
+
+func (w *testEnv) addResource(m proto.Message) {
+	url := typeURLPrefix + string(m.ProtoReflect().Descriptor().FullName())
+	if w.sent[url] == nil {
+		w.sent[url] = map[string]proto.Message{}
+	}
+	w.sent[url][cache.GetResourceName(m)] = m
+}
+
+// controlPlane is go-control-plane's delta ADS server.
+func (w *testEnv) startControlPlane() string {
+	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
+	all := map[string][]types.Resource{}
+	for url, set := range w.sent {
+		for _, m := range set {
+			all[url] = append(all[url], m)
+		}
+	}
+	snapshot, err := cache.NewSnapshot("push-1", all)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	if err := snapshots.SetSnapshot(context.Background(), nodeID, snapshot); err != nil {
+		w.t.Fatal(err)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	g := grpc.NewServer()
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(g, serverv3.NewServer(ctx, snapshots, nil))
+	go func() { _ = g.Serve(l) }() // always ends with an error, which Stop causes
+	w.t.Cleanup(func() { cancel(); g.Stop() })
+	return l.Addr().String()
+}
+
+// Apply is what package waypoint does with an update, in short.
+func (w *testEnv) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	set := w.res.ByType(u.TypeURL, true)
+	for _, r := range u.Changed {
+		if r.Name == badListener {
+			rejected = append(rejected, r.Reject("address", "must be set"))
+			continue
+		}
+		if set != nil {
+			set[r.Name] = config.Resource{Raw: r.Value}
+		}
+	}
+	p, report := w.compiler.Compile(w.res)
+	w.report.Store(report)
+	w.client.SetNames(xdsclient.TypeEndpoint, w.compiler.EDSNames()...)
+	w.clusters.Update(p)
+	return rejected
+}
+
+func (w *testEnv) fillSecrets() {
+	template := testpki.CATemplate("root")
+	template.SerialNumber, template.NotAfter = big.NewInt(0xabc), time.Now().Add(49*time.Hour)
+	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
+	template.KeyUsage |= x509.KeyUsageDigitalSignature
+	c := testpki.SelfSigned(template)
+	if err := errors.Join(w.secrets.SetWorkloadCertificate(c.PEM(), c.KeyPEM()), w.secrets.SetAnchors(c.PEM())); err != nil {
+		w.t.Fatal(err)
+	}
+	w.secrets.Require("kubernetes://never")
+}
+
+func (w *testEnv) waitUntil(desc string, ok func() bool) {
+	w.t.Helper()
+	for end := time.Now().Add(10 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(end) {
+			w.t.Fatalf("%s: does not happen; log:\n%s", desc, w.log)
+		}
+	}
+}
+
+// answer is what a request brought.
+type testResponse struct {
+	status int
+	header http.Header
+	body   string
+}
+
+func (w *testEnv) do(method string, addr net.Addr, path string) testResponse {
+	w.t.Helper()
+	return w.doWithHeader(method, addr, path, nil)
+}
+
+func (w *testEnv) doWithHeader(method string, addr net.Addr, path string, header http.Header) testResponse {
+	w.t.Helper()
+	_, port, _ := net.SplitHostPort(addr.String())
+	r, err := http.NewRequest(method, "http://127.0.0.1:"+port+path, nil)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	for k, v := range header {
+		r.Header[k] = v
+	}
+	r.Host = header.Get("Host")
+	resp, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r) // follows no redirects, like istioctl
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	defer resp.Body.Close() //nolint:errcheck // read to the end below
+	body, err := io.ReadAll(resp.Body)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	return testResponse{resp.StatusCode, resp.Header, string(body)}
+}
+
+// get asks the admin port and wants 200.
+func (w *testEnv) get(path string) string {
+	w.t.Helper()
+	a := w.do(http.MethodGet, w.server.AdminAddr(), path)
+	if a.status != http.StatusOK {
+		w.t.Fatalf("GET %s: %d %s", path, a.status, a.body)
+	}
+	return a.body
+}
+
+// wants asks the admin port and compares the status.
+func (w *testEnv) expectStatus(status int, method, path string) string {
+	w.t.Helper()
+	a := w.do(method, w.server.AdminAddr(), path)
+	if a.status != status {
+		w.t.Errorf("%s %s: status %d, want %d: %s", method, path, a.status, status, a.body)
+	}
+	return a.body
+}
+
+// lockedBuffer is a log that can be read while it is written.
+type lockedBuffer struct {
+	mu sync.Mutex
+	b  strings.Builder
+}
+
+func (l *lockedBuffer) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.Write(p)
+}
+
+func (l *lockedBuffer) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.b.String()
+}
+
+// oddListener holds an extension of a type that this program does not know.
+func unknownExtensionListener() *listenerv3.Listener {
+	return &listenerv3.Listener{Name: "odd", ListenerFilters: []*listenerv3.ListenerFilter{{
+		Name: "odd", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: &anypb.Any{
+			TypeUrl: typeURLPrefix + "example.not.Linked", Value: []byte("\x0a\x06secret"),
+		}},
+	}}}
+}
+
+// coldCluster is one whose endpoints never come.
+func clusterWithoutEndpoints() *clusterv3.Cluster {
+	return &clusterv3.Cluster{
+		Name: "cold", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_EDS},
+		EdsClusterConfig: &clusterv3.Cluster_EdsClusterConfig{EdsConfig: &corev3.ConfigSource{
+			ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}},
+		}},
+	}
+}
+
+func (w *testEnv) History() *history.Recorder { return &history.Recorder{} }

@@ -1,0 +1,98 @@
+package bootstrap
+
+import (
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// Settings of ours: Istio's agent has none of these names. Each is an environment variable, or an entry of ProxyConfig.proxyMetadata,
+// which istiod puts into the environment of the pods that it makes.
+const (
+	gowaypointEnvPrefix     = "GOWAYPOINT_"
+	envLogReasons           = gowaypointEnvPrefix + "ACCESS_LOG_REASON"
+	envLogFailures          = gowaypointEnvPrefix + "LOG_FAILURES"           // true unless it says false
+	envMaxConnectionAge     = gowaypointEnvPrefix + "MAX_CONNECTION_AGE"     // a duration such as 10m
+	envMaxConnectionStreams = gowaypointEnvPrefix + "MAX_CONNECTION_STREAMS" // a number
+	envConnectionJitter     = gowaypointEnvPrefix + "CONNECTION_JITTER"      // a percentage
+	envTrustedGateways      = gowaypointEnvPrefix + "TRUSTED_GATEWAYS"       // identities, separated by commas
+	envDynamicDNSAllow      = gowaypointEnvPrefix + "DYNAMIC_DNS_ALLOW"      // addresses and ranges such as 127.0.0.1,169.254.10.0/24
+)
+
+// defaultJitter spreads the ends of connections that began together, as after a rollout, over a fifth of their life.
+const defaultJitterPercent = 20
+
+// buildOwn reads the settings of ours.
+func (b *Bootstrap) readGowaypointEnv(env envReader) {
+	for name, value := range b.ProxyConfig.GetProxyMetadata() {
+		if strings.HasPrefix(name, gowaypointEnvPrefix) && env.vars[name] == "" {
+			env.vars[name] = value
+		}
+	}
+	b.LogReasons = env.getBool(envLogReasons, false)
+	for host := range strings.SplitSeq(env.vars["WASM_INSECURE_REGISTRIES"], ",") {
+		if host = strings.TrimSpace(host); host != "" {
+			b.InsecureRegistries = append(b.InsecureRegistries, host)
+		}
+	}
+	b.readWasmLimits(env)
+	b.DisableFailureLog = !env.getBool(envLogFailures, true)
+	for id := range strings.SplitSeq(env.vars[envTrustedGateways], ",") {
+		if id = strings.TrimPrefix(strings.TrimSpace(id), "spiffe://"); id != "" {
+			b.TrustedGateways = append(b.TrustedGateways, id)
+		}
+	}
+	b.readDynamicDNSLimits(env)
+	b.ConnectionLifetime = compiled.ConnectionLifetime{
+		Duration:    nonNegativeOrDefault(env, envMaxConnectionAge, env.getDuration(envMaxConnectionAge, 0), 0),
+		MaxRequests: uint32(min(nonNegativeOrDefault(env, envMaxConnectionStreams, env.getInt(envMaxConnectionStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
+		Jitter:      nonNegativeOrDefault(env, envConnectionJitter, env.getFloat(envConnectionJitter, defaultJitterPercent), defaultJitterPercent),
+	}
+}
+
+// buildWasmLimits reads the variables that restrict fetching in Istio's agent.
+// As there, an invalid range is reported and the other ranges still apply.
+func (b *Bootstrap) readWasmLimits(env envReader) {
+	const blocked, size = "BLOCKED_CIDRS_IN_WASM_FETCH", "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
+	for text := range strings.SplitSeq(env.vars[blocked], ",") {
+		text = strings.TrimSpace(text)
+		if p, err := netip.ParsePrefix(text); err == nil {
+			b.WasmBlockedRanges = append(b.WasmBlockedRanges, p)
+		} else if text != "" {
+			env.reports.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
+		}
+	}
+	b.WasmMaxBytes = int64(nonNegativeOrDefault(env, size, env.getInt(size, 0), 0))
+}
+
+// buildReach reads where names may lead that clients choose. HOST_IP is the node's address, which istiod has put into the pod's environment.
+func (b *Bootstrap) readDynamicDNSLimits(env envReader) {
+	if a, err := netip.ParseAddr(env.vars["HOST_IP"]); err == nil {
+		b.NodeIP = a.Unmap()
+	}
+	b.DynamicDNSAllowedRanges = parseEnv(env, envDynamicDNSAllow, nil, func(text string) (list []netip.Prefix, err error) {
+		for part := range strings.SplitSeq(text, ",") {
+			part = strings.TrimSpace(part)
+			p, err := netip.ParsePrefix(part)
+			if a, bad := netip.ParseAddr(part); bad == nil {
+				p, err = a.Prefix(a.BitLen())
+			}
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, p)
+		}
+		return list, nil
+	})
+}
+
+// notNegative returns v, or def if it is negative, and reports that.
+func nonNegativeOrDefault[T time.Duration | int | float64](env envReader, name string, v, def T) T {
+	if v >= 0 {
+		return v
+	}
+	env.reports.add(true, "env "+name, env.vars[name], "must not be negative; using the default")
+	return def
+}

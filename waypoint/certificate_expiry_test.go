@@ -1,0 +1,51 @@
+package waypoint_test
+
+import (
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+)
+
+// A certificate that nobody renews is announced, and the pod leaves its service before clients refuse it. It comes back with a new one.
+func TestExpiringCertificateFailsReadiness(t *testing.T) {
+	t.Parallel() // it waits
+	m := newSampleMesh(t, withoutPolicy)
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	replace := func(life time.Duration) time.Time {
+		t.Helper()
+		cert, key := m.issueCert("spiffe://cluster.local/ns/default/sa/waypoint", life)
+		testutil.NoError(t, m.server.Secrets().SetWorkloadCertificate(cert, key))
+		return time.Now().Add(life)
+	}
+	end := replace(10 * time.Second) // and dated back by a minute
+	testutil.NoError(t, m.server.Ready())
+	var ready time.Time // it still was, then or later
+	testutil.Eventually(t, "not ready", func() error {
+		if now := time.Now(); m.server.Ready() == nil {
+			ready = now
+			return errNotYet
+		}
+		return nil
+	})
+	if ready.After(end.Add(-time.Second / 2)) { // it leaves a tenth of its life before
+		t.Errorf("the pod was ready %s before clients began to refuse it", end.Sub(ready))
+	}
+	m.server.Problems().LogChanges()
+	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("the log has no %s:\n%s", want, log)
+		}
+	}
+	if m.metricLine("waypoint_certificate_end_timestamp_seconds") == "" {
+		t.Error("no metric tells when the certificate ends")
+	}
+	replace(time.Hour)
+	testutil.Eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })
+}

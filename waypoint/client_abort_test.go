@@ -1,0 +1,217 @@
+package waypoint_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Clients that give up at any moment, and backends that answer early, late, in pieces or not at all, do no harm to those who
+// behave: each of their requests gets its own answer. Neither do pushes that change the chain, and so ask about all of them again. (The connection to a pod is shared, and pods count resets.)
+func TestAbortedRequestsDoNotAffectOthers(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	backend := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		id := r.Header.Get("X-Id")
+		switch r.Header.Get("X-Mode") {
+		case "early": // before the request's body
+			w.WriteHeader(http.StatusOK)
+			fmt.Fprint(w, id)
+			return
+		case "late":
+			time.Sleep(time.Duration(rand.IntN(3000)) * time.Microsecond)
+		case "pieces":
+			f := w.(http.Flusher)
+			for i := 0; i < 5; i++ {
+				fmt.Fprint(w, strings.Repeat("x", rand.IntN(5000)))
+				f.Flush()
+			}
+			fmt.Fprint(w, id)
+			return
+		case "hints":
+			w.WriteHeader(http.StatusEarlyHints)
+		case "upgrade":
+			c, rw, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				return
+			}
+			if rand.IntN(4) == 0 {
+				fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nno")
+				_ = c.Close()
+				return
+			}
+			fmt.Fprint(c, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+			_, _ = io.CopyN(c, rw, int64(rand.IntN(60000)))
+			_ = c.Close()
+			return
+		case "abort":
+			panic(http.ErrAbortHandler)
+		}
+		b, _ := io.ReadAll(r.Body)
+		fmt.Fprintf(w, "%s:%s", id, b)
+	})
+	m.startHBONEPod(podV1, httpApp(backend))
+	m.startHBONEPod(podV2, httpApp(backend))
+	m.setEndpoints(httpCluster, podV1+":5000", podV2+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	pushed := make(chan bool)
+	defer func() { <-pushed }()
+	go func() {
+		defer close(pushed)
+		for i := range 20 {
+			m.editMainListener(denyRequests(t, fmt.Sprint("/elsewhere/", i)))
+			time.Sleep(100 * time.Millisecond) // a few hundred requests
+		}
+	}()
+	var n, good, bad atomic.Int64
+	end := time.Now().Add(3 * time.Second)
+	var wg sync.WaitGroup
+	polite := func(c *http.Client) {
+		defer wg.Done()
+		for time.Now().Before(end) {
+			id := fmt.Sprintf("id%d", n.Add(1))
+			mode := []string{"", "late", "hints"}[rand.IntN(3)]
+			body := strings.Repeat("b", rand.IntN(3)*rand.IntN(3000))
+			req, _ := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", strings.NewReader(body))
+			if body != "" && rand.IntN(2) == 0 {
+				req.Body = io.NopCloser(io.MultiReader(strings.NewReader(body[:len(body)/2]), strings.NewReader(body[len(body)/2:])))
+				req.ContentLength = -1
+			}
+			req.Header.Set("X-Id", id)
+			req.Header.Set("X-Mode", mode)
+			resp, err := c.Do(req)
+			if err != nil {
+				bad.Add(1)
+				t.Errorf("%s %s: %v", id, mode, err)
+				return
+			}
+			b, err := io.ReadAll(resp.Body)
+			_ = resp.Body.Close()
+			if err != nil || resp.StatusCode != http.StatusOK || string(b) != id+":"+body {
+				bad.Add(1)
+				t.Errorf("%s %s: %d %v %.400q", id, mode, resp.StatusCode, err, b)
+				if bad.Load() > 5 {
+					return
+				}
+				continue
+			}
+			good.Add(1)
+		}
+	}
+	rude := func(c *http.Client) {
+		defer wg.Done()
+		for time.Now().Before(end) {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Duration(rand.IntN(2500))*time.Microsecond)
+			mode := []string{"", "late", "hints", "early", "pieces", "abort"}[rand.IntN(6)]
+			pr, pw := io.Pipe()
+			go func() {
+				_, _ = pw.Write(bytes.Repeat([]byte("r"), rand.IntN(40000)))
+				time.Sleep(time.Duration(rand.IntN(1500)) * time.Microsecond)
+				_ = pw.Close()
+			}()
+			req, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://helloworld:5000/hello", pr)
+			req.Header.Set("X-Id", "rude")
+			req.Header.Set("X-Long", strings.Repeat("l", rand.IntN(3)*rand.IntN(20_000)))
+			req.Header.Set("X-Mode", mode)
+			if resp, err := c.Do(req); err == nil {
+				_, _ = io.CopyN(io.Discard, resp.Body, int64(rand.IntN(3000)))
+				_ = resp.Body.Close()
+			}
+			_ = pr.Close()
+			cancel()
+		}
+	}
+	raw := func(c *hboneClient) {
+		defer wg.Done()
+		for time.Now().Before(end) {
+			conn, err := c.openTunnel(httpVIP)
+			if errors.Is(err, h2.ErrOutputBlocked) || errors.Is(err, h2.ErrTooManyStreams) {
+				time.Sleep(time.Millisecond)
+				continue
+			}
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			switch rand.IntN(3) {
+			case 0:
+				fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nX-Mode: upgrade\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+			case 1:
+				fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: early\r\nExpect: 100-continue\r\nContent-Length: 70000\r\n\r\n")
+			case 2:
+				fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nX-Mode: late\r\nTransfer-Encoding: chunked\r\n\r\n")
+				for range rand.IntN(20) {
+					fmt.Fprintf(conn, "1\r\nx\r\n")
+				}
+				fmt.Fprintf(conn, "FFFF\r\n")
+			}
+			go func() {
+				_, _ = conn.Write(bytes.Repeat([]byte("r"), rand.IntN(100000)))
+				if rand.IntN(2) == 0 {
+					_ = conn.(interface{ CloseWrite() error }).CloseWrite()
+				}
+			}()
+			done := time.AfterFunc(time.Duration(rand.IntN(5000))*time.Microsecond, func() {
+				if rand.IntN(2) == 0 {
+					conn.(message.Conn).Reset(message.Cancel)
+				} else {
+					_ = conn.Close()
+				}
+			})
+			_, _ = io.CopyN(io.Discard, conn, int64(rand.IntN(60000)))
+			done.Stop()
+			_ = conn.Close()
+		}
+	}
+	var clients []*hboneClient
+	for i := range 4 {
+		cl := m.newClient(fmt.Sprintf("polite%d", i))
+		wg.Add(2)
+		go polite(cl.http1Client(httpVIP))
+		go polite(cl.http2Client(httpVIP))
+		rc := m.newClient(fmt.Sprintf("rude%d", i))
+		clients = append(clients, cl, rc)
+		wg.Add(2)
+		go rude(rc.http1Client(httpVIP))
+		go rude(rc.http2Client(httpVIP))
+		wg.Add(1)
+		go raw(rc)
+	}
+	wg.Wait()
+	if good.Load() == 0 {
+		t.Error("nothing was tried")
+	}
+	for _, c := range clients {
+		c.conn.Close(nil)
+	}
+	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
+}
+
+// atRest tells whether no counter of what is under way has kept anything.
+func (m *testMesh) checkIdle() error {
+	var b strings.Builder
+	if err := m.server.Registry().WriteProxy(&b); err != nil {
+		return err
+	}
+	for _, name := range []string{"requests_active", "hbone_streams_active", "hbone_connections_active", "window_grown_bytes", "window_queued_bytes",
+		"upstream_requests_active", "upstream_requests_waiting", "upstream_retries_active"} {
+		_, rest, found := strings.Cut(b.String(), "\nwaypoint_"+name+" ")
+		if value, _, _ := strings.Cut(rest, "\n"); !found || value != "0" {
+			return fmt.Errorf("%s is %q", name, value)
+		}
+	}
+	return nil
+}

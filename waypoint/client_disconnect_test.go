@@ -1,0 +1,151 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A client may leave at any moment, and that is no error: its tunnel ends in order, or with NO_ERROR or CANCEL. ztunnel logs every other reset as
+// an error. It says END_STREAM for a client that has gone, and CANCEL when more comes for it.
+func TestClientDisconnectEndsTunnelCleanly(t *testing.T) {
+	t.Parallel()
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		defer func() { _ = c.Close() }()
+		in := bufio.NewReader(c)
+		first, err := in.Peek(5)
+		if err != nil {
+			return
+		}
+		if string(first) == "bytes" {
+			_, _ = io.Copy(c, in) // until the client ends
+			return
+		}
+		httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch r.URL.Path {
+			case "/hello/slow":
+				time.Sleep(50 * time.Millisecond)
+			case "/hello/endless":
+				for chunk := strings.Repeat("x", 1000); ; {
+					if _, err := io.WriteString(w, chunk); err != nil || http.NewResponseController(w).Flush() != nil {
+						return
+					}
+					time.Sleep(time.Millisecond)
+				}
+			case "/hello/upgrade":
+				conn, _, err := http.NewResponseController(w).Hijack()
+				if err == nil {
+					_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+					_, _ = io.Copy(conn, conn)
+					_ = conn.Close()
+				}
+				return
+			}
+			_, _ = io.Copy(io.Discard, r.Body)
+			_, _ = io.WriteString(w, "done")
+		}))(&bufferedConn{Conn: c, in: in})
+		<-t.Context().Done() // the server closes c
+	})
+	for port, kind := range map[string]string{"5000": "http", "6000": "http", "7000": "http", "9000": "tcp"} {
+		m.setEndpoints("inbound-vip|"+port+"|"+kind+"|helloworld.default.svc.cluster.local", podV1+":"+port)
+	}
+	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1+":7000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+
+	const (
+		get     = "GET /hello%s HTTP/1.1\r\nHost: helloworld\r\n\r\n"
+		upload  = "POST /hello HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 100\r\n\r\n"
+		chunks  = "POST /hello HTTP/1.1\r\nHost: helloworld\r\nTransfer-Encoding: chunked\r\n\r\n"
+		upgrade = "GET /hello/upgrade HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n"
+		preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+	)
+	for _, sent := range []struct {
+		when, bytes string
+		response    string // is waited for before the client leaves
+	}{
+		{when: "without a word"},
+		{when: "in a method", bytes: "GE"},
+		{when: "in a request line", bytes: "GET /hello HT"},
+		{when: "in a head", bytes: "GET /hello HTTP/1.1\r\nHost: hello"},
+		{when: "before a body", bytes: upload},
+		{when: "in a body", bytes: upload + "some"},
+		{when: "in a chunk", bytes: chunks + "10\r\nsome"},
+		{when: "between chunks", bytes: chunks + "4\r\nsome\r\n"},
+		{when: "after a request", bytes: fmt.Sprintf(get, "/slow")},
+		{when: "after an answer", bytes: fmt.Sprintf(get, ""), response: "done"},
+		{when: "in the next head", bytes: fmt.Sprintf(get, "") + "GET /he", response: "done"},
+		{when: "in an answer", bytes: fmt.Sprintf(get, "/endless"), response: "xxxx"},
+		{when: "in a WebSocket", bytes: upgrade, response: "\r\n\r\n"},
+		{when: "in HTTP/2's preface", bytes: preface[:10]},
+		{when: "after HTTP/2's preface", bytes: preface},
+		{when: "in HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x06\x04"},
+		{when: "after HTTP/2's SETTINGS", bytes: preface + "\x00\x00\x00\x04\x00\x00\x00\x00\x00", response: "\x00\x00\x00\x04\x01"},
+		{when: "after some bytes", bytes: "bytes", response: ""},
+	} {
+		for _, to := range []string{httpVIP, grpcVIP, sniffedVIP, tcpVIP} {
+			if sent.response != "" && to == tcpVIP && strings.Contains(sent.when, "HTTP/2") {
+				continue // the pod answers as it likes
+			}
+			t.Run(sent.when+" to "+to, func(t *testing.T) {
+				t.Parallel()
+				if err := m.sendAndDisconnect(t, to, sent.bytes, sent.response); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+	}
+}
+
+// readAhead is a connection whose first bytes lie in a buffer.
+type bufferedConn struct {
+	net.Conn
+	in *bufio.Reader
+}
+
+func (c *bufferedConn) Read(p []byte) (int, error) { return c.in.Read(p) }
+
+// leave sends bytes into a new tunnel, waits for the answer, if there is to be one, leaves, and returns what the waypoint says to that.
+func (m *testMesh) sendAndDisconnect(t *testing.T, to, bytes, response string) error {
+	s, err := m.newClient("sleep").conn.Open()
+	testutil.NoError(t, err)
+	tunnel, err := hbone.Connect(context.Background(), s, to, nil, false)
+	testutil.NoError(t, err)
+	late := time.AfterFunc(20*time.Second, func() { tunnel.Reset(message.InternalError) })
+	defer late.Stop()
+	_, err = io.WriteString(tunnel, bytes)
+	testutil.NoError(t, err)
+	var got strings.Builder
+	b := make([]byte, 1000)
+	for !strings.Contains(got.String(), response) {
+		n, err := tunnel.Read(b)
+		if got.Write(b[:n]); err != nil {
+			return fmt.Errorf("after %q: %w", got.String(), err)
+		}
+	}
+	err = tunnel.CloseWrite() // of a tunnel that has ended already, maybe
+	for n := 0; err == nil; n, err = tunnel.Read(b) {
+		if n > 0 && response != "" { // nobody is there any more to take it
+			tunnel.Reset(message.Cancel)
+			return nil
+		}
+	}
+	var reset *message.ResetError
+	switch {
+	case err == io.EOF, errors.As(err, &reset) && (reset.Code == message.NoError || reset.Code == message.Cancel):
+		return nil
+	}
+	return err
+}

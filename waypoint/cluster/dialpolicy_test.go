@@ -1,0 +1,20 @@
+package cluster
+
+import (
+	"net/netip"
+	"testing"
+)
+
+// The guard is tested as a function: nothing is dialed.
+func TestDialPolicyRejectsCloudMetadata(t *testing.T) {
+	for _, text := range []string{"100.100.100.200", "::ffff:168.63.129.16", "fd00:ec2::254", "fd20:ce::254"} {
+		a := netip.MustParseAddr(text)
+		if (&DialPolicy{}).checkAddr(a) == nil {
+			t.Errorf("%s is reachable by default", a)
+		}
+		exception := &DialPolicy{Allowed: []netip.Prefix{netip.PrefixFrom(a.Unmap(), a.Unmap().BitLen())}}
+		if err := exception.checkAddr(a); err != nil {
+			t.Errorf("%s is rejected although it is allowed: %v", a, err)
+		}
+	}
+}

@@ -1,0 +1,269 @@
+package cluster
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/dns/dnsmessage"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// leads is the address that a name leads to, or the error.
+func pickAddressOrError(c *Cluster, name string) string {
+	h, err := c.Pick(&PickContext{DynamicHost: name})
+	if err != nil {
+		return err.Error()
+	}
+	return h.DisplayName()
+}
+
+// An answer holds for its TTL, at least for the shortest refresh, and without one for the usual refresh. For a moment more it serves while the name is looked
+// up again; later a request waits for that.
+func TestDynamicDNSRefreshTiming(t *testing.T) {
+	for ttl, holds := range map[time.Duration]time.Duration{30 * time.Second: 30 * time.Second, time.Second: 5 * time.Second, 0: time.Minute} {
+		for _, c := range []struct {
+			after   time.Duration // the answer's end
+			lookups int
+			want    string
+		}{{-1, 1, "198.51.100.1:80"}, {0, 2, "198.51.100.1:80"}, {5*time.Second - 1, 2, "198.51.100.1:80"}, {5 * time.Second, 2, "198.51.100.2:80"}} {
+			synctest.Test(t, func(t *testing.T) {
+				z := newFakeResolver(map[string][]string{"a.example.com": {"198.51.100.1"}})
+				z.ttl = ttl
+				cluster := newWildcardCluster(t, z, Options{}, func(d *compiled.DynamicDNS) {
+					d.Refresh, d.MinRefresh, d.MaxPendingRequests = time.Minute, 5*time.Second, 1
+				})
+				pickAddressOrError(cluster, "a.example.com")
+				z.set("a.example.com", "198.51.100.2")
+				time.Sleep(holds + c.after)
+				z.gate = make(chan struct{})
+				time.AfterFunc(time.Millisecond, func() { close(z.gate) })
+				got := pickAddressOrError(cluster, "a.example.com")
+				if time.Sleep(time.Second); got != c.want || z.lookupCount("a.example.com") != c.lookups {
+					t.Errorf("TTL %v, %v after its end: %s, asked %d times", ttl, c.after, got, z.lookupCount("a.example.com"))
+				}
+			})
+		}
+	}
+}
+
+// The name that was used last the longest time ago gives way to a new one, and all are forgotten in time; but none that has a request.
+func TestDNSCacheEviction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newWildcardCluster(t, newFakeResolver(nil), Options{}, func(d *compiled.DynamicDNS) { d.HostWildcard, d.HostTTL = "", time.Minute })
+		hosts := map[int]*Host{}
+		use := func(numbers ...int) (err error) {
+			for _, n := range numbers {
+				time.Sleep(time.Second)
+				hosts[n], err = c.Pick(&PickContext{DynamicHost: fmt.Sprint("192.0.2.", n), DynamicPort: 443})
+			}
+			return err
+		}
+		want := func(when, names string) {
+			t.Helper()
+			synctest.Wait()
+			n := c.snapshot.Load().dnsCache
+			n.mu.Lock()
+			defer n.mu.Unlock()
+			if got := strings.NewReplacer("192.0.2.", "", ":443", "").Replace(fmt.Sprint(slices.Sorted(maps.Keys(n.entries)))); got != names {
+				t.Errorf("%s: %s, want %s", when, got, names)
+			}
+		}
+		if err := use(1, 2, 3, 1, 4); err != nil {
+			t.Fatal(err)
+		}
+		want("a fourth", "[1 3 4]")
+		if e := hosts[4].Endpoint(); !hosts[2].closed || e.Hostname != "192.0.2.4" || e.Address.String() != "192.0.2.4:443" || e.Weight != 1 {
+			t.Errorf("the forgotten one is closed: %v; the new one is %+v", hosts[2].closed, e)
+		}
+		for _, n := range []int{1, 3, 4} {
+			hosts[n].BeginRequest()
+		}
+		if e, ok := errors.AsType[*NameError](use(5)); !ok || !e.Overflow {
+			t.Errorf("when all have requests: %v", e)
+		}
+		hosts[1].EndRequest()
+		hosts[4].EndRequest()
+		time.Sleep(time.Minute - time.Second)
+		want("before their time", "[1 3 4]")
+		if err := use(1); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		want("after it", "[1 3]")
+	})
+}
+
+func TestMatchesWildcard(t *testing.T) {
+	for _, c := range []struct {
+		wildcard, host string
+		want           bool
+	}{
+		{"*.Example.com", "a.example.com", true}, {"*.example.com", "a.b.example.com", true}, {"*.example.com", "example.com", false}, {"*.example.com", "a.example.com.evil", false},
+		{"Example.com", "example.com", true}, {"example.com", "a.example.com", false}, {"", "a", true}, {"", "", false}, {"*", "a", true},
+	} {
+		if matchesWildcard(c.wildcard, c.host) != c.want {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
+// A name whose answer has no address leads nowhere.
+func TestNameWithoutAddresses(t *testing.T) {
+	c := newWildcardCluster(t, newFakeResolver(map[string][]string{"a.example.com": {}}), Options{}, nil)
+	if got := pickAddressOrError(c, "a.example.com"); got != `name "a.example.com": DNS returned no addresses` {
+		t.Error(got)
+	}
+}
+
+// The names of a cluster are followed for as long as the configuration has them, and pushes that leave them alone cause no look-up.
+func TestDNSRefreshFollowsConfig(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		z := newFakeResolver(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}, "b": {"192.0.2.3"}})
+		m := NewManager(Options{Resolver: z, Logger: slog.New(slog.DiscardHandler)})
+		defer m.Close()
+		tls := compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}}
+		push := func(names ...string) {
+			cfg := &compiled.Cluster{Endpoints: makeEndpoints(1)}
+			if len(names) > 0 {
+				cfg.DNS = &compiled.DNS{RefreshRate: time.Minute}
+			}
+			for _, n := range names {
+				cfg.DNS.Names = append(cfg.DNS.Names, compiled.DNSName{Host: n, Port: 443, Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}}})
+			}
+			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
+		}
+		want := func(when, endpoints string, a, b int) {
+			t.Helper()
+			synctest.Wait()
+			got := ""
+			for _, h := range m.Get("c").Hosts() {
+				e := h.Endpoint()
+				if got += e.Hostname + "@" + e.Key + " "; e.DisplayName != e.Key || e.Address.String() != e.Key || e.Hops[0].Dial != e.Key || (endpointTLSKey(e.Hops) == "") != (e.Hostname == "") {
+					t.Errorf("%s: %+v", when, e)
+				}
+			}
+			if strings.TrimSpace(got) != endpoints || z.lookupCount("a") != a || z.lookupCount("b") != b {
+				t.Errorf("%s: %s; asked %d and %d times", when, got, z.lookupCount("a"), z.lookupCount("b"))
+			}
+		}
+		push("a", "b")
+		want("at first", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 1, 1)
+		push("a", "b")
+		before := m.Get("c").snapshot.Load()
+		want("the same again", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 1, 1)
+		time.Sleep(time.Minute)
+		if want("a minute later", "a@192.0.2.1:443 a@192.0.2.2:443 b@192.0.2.3:443", 2, 2); m.Get("c").snapshot.Load() != before {
+			t.Error("the same answers make the levels anew")
+		}
+		push("b")
+		time.Sleep(time.Minute)
+		want("without a", "b@192.0.2.3:443", 2, 4)
+		push()
+		time.Sleep(time.Minute)
+		want("without names", "@10.0.0.1:80", 2, 4)
+		push("b")
+		want("with one again", "b@192.0.2.3:443", 2, 5)
+		m.Close()
+		time.Sleep(time.Minute)
+		want("at the end", "", 2, 5)
+	})
+}
+
+// A request waits for the first answer of a new cluster, for no longer than for a connection.
+func TestRequestWaitsForFirstLookup(t *testing.T) {
+	for takes, want := range map[time.Duration]string{time.Second: "192.0.2.1:80 after 1s", 9 * time.Second: "no healthy upstream after 5s"} {
+		synctest.Test(t, func(t *testing.T) {
+			z := newFakeResolver(map[string][]string{"a": {"192.0.2.1"}})
+			z.gate = make(chan struct{})
+			time.AfterFunc(takes, func() { close(z.gate) })
+			m := NewManager(Options{Resolver: z})
+			defer m.Close()
+			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {DNS: &compiled.DNS{Names: []compiled.DNSName{{Host: "a", Port: 80}}}}}})
+			start := time.Now()
+			if got := pickAddressOrError(m.Get("c"), "") + " after " + time.Since(start).String(); got != want {
+				t.Errorf("%s, want %s", got, want)
+			}
+		})
+	}
+}
+
+// The TTL of a look-up is the shortest of all answers that have addresses, over a stream in whichever pieces they come.
+func TestShortestAddressTTLIsRecorded(t *testing.T) {
+	message := func(h dnsmessage.Header, ttl uint32, body dnsmessage.ResourceBody) []byte {
+		m := dnsmessage.Message{Header: h, Answers: []dnsmessage.Resource{{Header: dnsmessage.ResourceHeader{Name: dnsmessage.MustNewName("a."), Class: dnsmessage.ClassINET, TTL: ttl}, Body: body}}}
+		b, err := m.Pack()
+		if err != nil {
+			t.Fatal(err)
+		}
+		return append([]byte{0, byte(len(b))}, b...)
+	}
+	good, four, six := dnsmessage.Header{Response: true}, &dnsmessage.AResource{}, &dnsmessage.AAAAResource{}
+	for name, c := range map[string]struct {
+		second []byte // after an answer that holds for 30 s
+		want   time.Duration
+	}{
+		"a shorter one": {message(good, 7, six), 7 * time.Second},
+		"a longer one":  {message(good, 99, six), 30 * time.Second},
+		"a question":    {message(dnsmessage.Header{}, 7, four), 30 * time.Second},
+		"an error":      {message(dnsmessage.Header{Response: true, RCode: dnsmessage.RCodeNameError}, 7, four), 30 * time.Second},
+		"only an alias": {message(good, 7, &dnsmessage.CNAMEResource{CNAME: dnsmessage.MustNewName("b.")}), 30 * time.Second},
+		"not a message": {[]byte{0, 1, 0}, 30 * time.Second},
+	} {
+		for _, readSize := range []int{1, 512} {
+			l := &dnsConn{Conn: readOnlyConn{source: strings.NewReader(string(message(good, 30, four)) + string(c.second))}, ttl: &ttlRecorder{}, isStream: true}
+			for err := error(nil); err == nil; {
+				_, err = l.Read(make([]byte, readSize))
+			}
+			if got := l.ttl.get(); got != c.want {
+				t.Errorf("%s, in pieces of %d: %v", name, readSize, got)
+			}
+		}
+	}
+}
+
+// reading is a connection of which there is only something to read.
+type readOnlyConn struct {
+	net.Conn
+	source io.Reader
+}
+
+func (r readOnlyConn) Read(p []byte) (int, error) { return r.source.Read(p) }
+
+// A question without an answer is sent again each second, until its time is over.
+func TestDNSQueryIsRetransmitted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ours, theirs := net.Pipe()
+		start, received := time.Now(), make(chan string)
+		go func() {
+			all := ""
+			for b := make([]byte, 9); ; {
+				n, err := theirs.Read(b)
+				if err != nil {
+					received <- all
+					return
+				}
+				all += fmt.Sprint(string(b[:n]), " at ", time.Since(start), ", ")
+			}
+		}()
+		c := &dnsPacketConn{dnsConn: dnsConn{Conn: ours, ttl: &ttlRecorder{}}}
+		_ = c.SetDeadline(start.Add(2500 * time.Millisecond))
+		_, _ = c.Write([]byte("one"))
+		_, _ = c.Write([]byte("two"))
+		_, err := c.Read(make([]byte, 9))
+		_ = ours.Close()
+		if got := fmt.Sprint(<-received, errors.Is(err, os.ErrDeadlineExceeded), " at ", time.Since(start)); got != "one at 0s, two at 0s, two at 1s, two at 2s, true at 2.5s" {
+			t.Error(got)
+		}
+	})
+}

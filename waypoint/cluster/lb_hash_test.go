@@ -1,0 +1,168 @@
+package cluster
+
+import (
+	"fmt"
+	"maps"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+func makeEndpoints(n int) []*compiled.Endpoint {
+	var out []*compiled.Endpoint
+	for i := range n {
+		out = append(out, newTestEndpoint(fmt.Sprintf("10.0.%d.%d:80", i/250, i%250+1), 1, 0, 0))
+	}
+	return out
+}
+
+// hashed picks for n hashes and returns where each went.
+func pickByHashes(t *testing.T, c *Cluster, n int) map[uint64]string {
+	t.Helper()
+	out := map[uint64]string{}
+	for i := range n {
+		hash := uint64(i) * 0x9e3779b97f4a7c15 // spread over all of 64 bits
+		h, err := c.Pick(&PickContext{Hash: hash, HasHash: true})
+		if err != nil {
+			t.Fatal(err)
+		}
+		out[hash] = h.Key
+	}
+	return out
+}
+
+var hashPolicies = map[string]compiled.LBConfig{
+	"ring":   {Policy: compiled.RingHash, MinRingSize: 1024},
+	"maglev": {Policy: compiled.Maglev, MaglevTableSize: 65537},
+}
+
+// Equal hashes go to the same host, hosts get their share, and a host that comes takes from the others and moves nothing between
+// them.
+func TestConsistentHashing(t *testing.T) {
+	for name, lb := range hashPolicies {
+		t.Run(name, func(t *testing.T) {
+			m, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(5), LB: lb})
+			before := pickByHashes(t, c, 5000)
+			if !maps.Equal(before, pickByHashes(t, c, 5000)) {
+				t.Error("the same hashes went elsewhere")
+			}
+			shares := map[string]float64{}
+			for _, k := range before {
+				shares[k] += 1.0 / 5000
+			}
+			for _, h := range c.Hosts() {
+				if s := shares[h.Key]; s < 0.1 || s > 0.3 {
+					t.Errorf("%s gets %.2f of the hashes", h.Key, s)
+				}
+			}
+			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(6), LB: lb}}})
+			moved, strayed := 0, 0
+			for hash, k := range pickByHashes(t, c, 5000) {
+				if k != before[hash] {
+					moved++
+					if k != "10.0.0.6:80" {
+						strayed++
+					}
+				}
+			}
+			if moved < 400 || moved > 1500 || strayed > 500 { // the others give up points of the ring, or places in the table, for it
+				t.Errorf("a sixth host: %d of 5000 moved, %d of them not to it", moved, strayed)
+			}
+		})
+	}
+}
+
+func TestHashingFollowsWeightAndHealth(t *testing.T) {
+	for name, lb := range hashPolicies {
+		eps := []*compiled.Endpoint{newTestEndpoint("10.0.0.1:80", 1, 0, 0), newTestEndpoint("10.0.0.2:80", 3, 0, 0), newTestEndpoint("10.0.0.3:80", 4, 0, compiled.Unhealthy)}
+		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: eps, LB: lb})
+		shares := map[string]float64{}
+		for _, k := range pickByHashes(t, c, 20000) {
+			shares[k] += 1.0 / 20000
+		}
+		if shares["10.0.0.3:80"] != 0 || !approxEqual(shares["10.0.0.2:80"], 0.75) {
+			t.Errorf("%s: weights 1 and 3: %v", name, shares)
+		}
+	}
+}
+
+// Another attempt goes to another host; a request without a hash to any.
+func TestHashingRetriesAndWithoutHash(t *testing.T) {
+	for name, lb := range hashPolicies {
+		_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(4), LB: lb})
+		stuck := 0
+		for i := range 200 {
+			p := PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true}
+			first, err := c.Pick(&p)
+			if err != nil {
+				t.Fatal(err)
+			}
+			p.SkipHosts, p.SkipAttempts = []*Host{first}, 5
+			if second, _ := c.Pick(&p); second == first {
+				stuck++
+			}
+		}
+		if stuck > 4 { // six points of a ring in a row may belong to one of four hosts
+			t.Errorf("%s: %d of 200 second attempts went to the same host", name, stuck)
+		}
+		if s := pickShares(t, c, 400); len(s) != 4 {
+			t.Errorf("%s: without a hash only %v", name, s)
+		}
+	}
+}
+
+// The places that Envoy gives hosts: xxHash64 of "address_index" on the ring, hash modulo size in the table.
+func TestHashRingLookup(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(2), LB: compiled.LBConfig{Policy: compiled.RingHash, MinRingSize: 4}})
+	r, ok := c.snapshot.Load().levels[0].hashTable().(hashRing)
+	if !ok || len(r) != 4 {
+		t.Fatalf("a ring of %d points, want 4", len(r))
+	}
+	for i := 1; i < len(r); i++ {
+		if r[i-1].hash > r[i].hash {
+			t.Error("the ring is not in order")
+		}
+	}
+	for i, p := range r {
+		if got := r.hostFor(p.hash, 0); got != p.host {
+			t.Errorf("point %d itself leads to %s", i, got.Key)
+		}
+		if got := r.hostFor(p.hash+1, 0); got != r[(i+1)%4].host {
+			t.Errorf("behind point %d comes %s", i, got.Key)
+		}
+	}
+	if got := maglevTableSize(10); got != 11 {
+		t.Errorf("a table of %d places", got)
+	}
+}
+
+func TestLocalityWeights(t *testing.T) {
+	in := func(addr, zone string, weight uint32, health compiled.Health) *compiled.Endpoint {
+		e := newTestEndpoint(addr, 1, 0, health)
+		e.Locality, e.LocalityWeight = compiled.Locality{Zone: zone}, weight
+		return e
+	}
+	up, down := compiled.Healthy, compiled.Unhealthy
+	for _, policy := range []compiled.LBPolicy{compiled.Random, compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
+		lb := compiled.LBConfig{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTableSize: 65537}
+		// Three hosts to one, and yet each locality gets its weight.
+		_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
+			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up), in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
+		s := pickShares(t, c, 12000)
+		if !approxEqual(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
+			t.Errorf("policy %d: weights 25 and 75: %v", policy, s)
+		}
+	}
+	// Half of b is down: it keeps 1.4 × 0.5 of its weight.
+	lb := compiled.LBConfig{Policy: compiled.Random, LocalityWeighted: true}
+	_, c := newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
+		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
+	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.1.1:80"], 0.7/1.7) {
+		t.Errorf("half of b is down: %v", s)
+	}
+	// No locality has a weight: as if there were none.
+	_, c = newSingleCluster(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)}})
+	if s := pickShares(t, c, 12000); !approxEqual(s["10.0.0.1:80"], 0.5) {
+		t.Errorf("no weights: %v", s)
+	}
+}

@@ -1,0 +1,66 @@
+package cluster
+
+import (
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// maxCandidates limits how many hosts a weighted pick compares, so that its cost
+// does not grow with the cluster. With this many, sampling changes a host's
+// expected traffic by only a few percent of its value.
+const maxCandidates = 32
+
+// leastRequest picks a host for LEAST_REQUEST. turn counts the cluster's picks.
+//
+// Like Envoy, it has two modes. If all weights are equal, it returns the least
+// busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
+// each host gets traffic in proportion to weight / (active requests + 1).
+func (g *hostSet) pickLeastRequest(lb *compiled.LBConfig, turn *atomic.Uint64) *Host {
+	slowStart := lb.SlowStart
+	if slowStart != nil && time.Since(g.newestHostAt) >= slowStart.Window {
+		slowStart = nil
+	}
+	if slowStart != nil || !g.hasEqualWeights() {
+		return g.pickByEffectiveWeight(slowStart, turn.Add(1))
+	}
+	best := g.pickRandom()
+	for range max(lb.ChoiceCount, 2) - 1 {
+		if h := g.pickRandom(); h.Active() < best.Active() {
+			best = h
+		}
+	}
+	return best
+}
+
+// byEffectiveWeight picks a host in proportion to its weight, reduced by its
+// active requests and by slow start. slowStart may be nil.
+func (g *hostSet) pickByEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
+	var candidates [maxCandidates]*Host
+	var upTo [maxCandidates]float64
+	n, sum := min(len(g.hosts), maxCandidates), 0.0
+	for i := range n {
+		h, weight := g.hosts[i], 1.0
+		if len(g.hosts) > maxCandidates {
+			h = g.pickRandom() // The draw has already applied the weight.
+		} else {
+			weight = float64(max(h.Endpoint().Weight, 1))
+		}
+		if slowStart != nil {
+			weight *= h.slowStartFactor(slowStart)
+		}
+		sum += weight / float64(h.Active()+1)
+		candidates[i], upTo[i] = h, sum
+	}
+	// Multiples of the golden ratio cover [0, 1) evenly. Even a short run of
+	// requests is therefore split by weight, as it is by Envoy's scheduler.
+	x := float64(turn*0x9e3779b97f4a7c15>>11) / (1 << 53) * sum
+	for i := range n {
+		if x < upTo[i] {
+			return candidates[i]
+		}
+	}
+	return candidates[rand.IntN(n)] // All hosts are at the very start of slow start.
+}

@@ -1,0 +1,132 @@
+package cluster
+
+import (
+	"encoding/base64"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+func makeHeaders(pairs ...string) *header.Fields {
+	f := &header.Fields{}
+	for i := 0; i < len(pairs); i += 2 {
+		f.Append(pairs[i], pairs[i+1])
+	}
+	return f
+}
+
+// The forms of a report, by the weight that comes of it. 0: it is passed over.
+func TestLoadReportFormats(t *testing.T) {
+	raw, err := proto.Marshal(&orcav3.OrcaLoadReport{CpuUtilization: 0.5, RpsFractional: 100})
+	if err != nil {
+		t.Fatal(err)
+	}
+	binary := base64.RawStdEncoding.EncodeToString(raw)
+	cfg := &compiled.LoadReportConfig{ErrorPenalty: 2, Metrics: []string{"named_metrics.queue", "mem_utilization"}}
+	for _, c := range []struct {
+		name, value string
+		want        uint32
+	}{
+		{"endpoint-load-metrics-bin", binary, 200},
+		{"endpoint-load-metrics-bin", base64.StdEncoding.EncodeToString(raw), 200},
+		{"endpoint-load-metrics-bin", "!", 0},
+		{"endpoint-load-metrics-bin", "", 0},
+		{"endpoint-load-metrics", "BIN " + binary, 200},
+		{"endpoint-load-metrics", `JSON {"cpu_utilization": 0.5, "rps_fractional": 100, "new": 1}`, 200},
+		{"endpoint-load-metrics", `JSON {`, 0},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5, rps_fractional=100", 200},
+		{"endpoint-load-metrics", "TEXT cpu_utilization:0.5,rps_fractional:100,eps:25", 100}, // 0.5 + 2 × 25/100
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,application_utilization=0.8,rps_fractional=100", 125},
+		{"endpoint-load-metrics", "TEXT application_utilization=0.8,named_metrics.queue=0.1,mem_utilization=0.4,rps_fractional=100", 250},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.9,rps_fractional=0.1", 1},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5", 0}, // no rate
+		{"endpoint-load-metrics", "TEXT rps_fractional=100", 0},  // no utilisation
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,rps_fractional=100,cpu_utilization=0.5", 0},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=NaN,rps_fractional=100", 0},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=-1,rps_fractional=100", 0},
+		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,rps_fractional=100,disk=1", 0},
+		{"endpoint-load-metrics", "cpu_utilization=0.5,rps_fractional=100", 0},
+	} {
+		_, cluster := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: cfg}})
+		h := cluster.Hosts()[0]
+		if !h.RecordLoadReport(makeHeaders(c.name, c.value)) {
+			t.Errorf("%s: %s: not seen", c.name, c.value)
+		}
+		if got := h.load.weight.Load(); got != c.want {
+			t.Errorf("%s: %s: weight %d, want %d", c.name, c.value, got, c.want)
+		}
+	}
+}
+
+// Hosts take turns until their reports count; then each gets its share, one without reports an average one; and when the reports end, all are
+// equal again.
+func TestPicksFollowLoadReports(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewManager(Options{})
+		defer m.Close()
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(4), LB: compiled.LBConfig{
+			Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second},
+		}}}})
+		c := m.Get("c")
+		shares := func(when string, want ...float64) {
+			t.Helper()
+			got := pickShares(t, c, 20000)
+			for i, h := range c.Hosts() {
+				if s := got[h.Key]; s < want[i]-0.002 || s > want[i]+0.002 {
+					t.Errorf("%s: host %d gets %.4f, want %.4f", when, i, s, want[i])
+				}
+			}
+		}
+		reports := func() {
+			for i, report := range []string{"0.1", "0.2", "0.4"} { // weights 1000, 500, 250; the fourth says nothing
+				c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization="+report))
+			}
+		}
+		shares("at first", 0.25, 0.25, 0.25, 0.25)
+		reports()
+		time.Sleep(5 * time.Second)
+		shares("too early", 0.25, 0.25, 0.25, 0.25)
+		time.Sleep(6 * time.Second)
+		shares("by load", 1000/2250.0, 500/2250.0, 250/2250.0, 500/2250.0)
+		time.Sleep(3 * time.Minute)
+		shares("too old", 0.25, 0.25, 0.25, 0.25)
+		reports()
+		time.Sleep(2 * time.Second)
+		shares("again too early", 0.25, 0.25, 0.25, 0.25)
+	})
+}
+
+// What takes turns is spread evenly: of four equal hosts and one with twice their weight, none waits for longer than it must.
+func TestLoadBasedPicksAreSpreadEvenly(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(5), LB: compiled.LBConfig{Policy: compiled.ClientSideWRR, LoadReports: &compiled.LoadReportConfig{Expiration: time.Hour, Update: time.Hour}}})
+	for i, report := range []string{"0.1", "0.2", "0.2", "0.2", "0.2"} {
+		c.Hosts()[i].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization="+report))
+	}
+	last := map[*Host]int{}
+	for i := range 6000 {
+		h, err := c.Pick(&PickContext{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if before, ok := last[h]; ok && i-before > 9 {
+			t.Fatalf("pick %d: %s has waited for %d", i, h.Key, i-before)
+		}
+		last[h] = i
+	}
+	if n := testing.AllocsPerRun(1000, func() { _, _ = c.Pick(&PickContext{}) }); n > 0 {
+		t.Errorf("%v allocations per pick", n)
+	}
+}
+
+func TestLoadReportsIgnoredByOtherPolicies(t *testing.T) {
+	_, c := newSingleCluster(t, &compiled.Cluster{Endpoints: makeEndpoints(1)})
+	if c.Hosts()[0].RecordLoadReport(makeHeaders("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization=1")) {
+		t.Error("a report is read that nobody needs")
+	}
+}

@@ -1,0 +1,322 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// The specification of what happens when endpoints fall silent: four endpoints, some of which take no connections or answer nothing, and clients
+// that send requests all the time. Time is simulated.
+
+// mode is how an endpoint behaves.
+type podMode int32
+
+const (
+	podHealthy podMode = iota
+	podDead            // nobody answers a SYN
+	podFrozen          // the kernel takes connections, and the process does not run
+)
+
+// pods are endpoints that can be dialled.
+type fakePods struct {
+	modes         map[string]*atomic.Int32
+	dialCounts    map[string]*atomic.Int32
+	responseDelay func(path string) time.Duration // for an answer; nil: a millisecond
+}
+
+func (p *fakePods) setMode(h *Host, m podMode) { p.modes[h.Key].Store(int32(m)) }
+
+func (p *fakePods) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	p.dialCounts[address].Add(1)
+	for p.modes[address].Load() == int32(podDead) {
+		select { // a SYN is sent again now and then
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+	ours, theirs := net.Pipe()
+	go p.serve(address, theirs)
+	return ours, nil
+}
+
+func (p *fakePods) serve(address string, c net.Conn) {
+	defer func() { _ = c.Close() }()
+	for r := bufio.NewReader(c); ; {
+		q, err := http.ReadRequest(r)
+		if err != nil {
+			return
+		}
+		took := time.Millisecond
+		if p.responseDelay != nil {
+			took = p.responseDelay(q.URL.Path)
+		}
+		time.Sleep(took)
+		for p.modes[address].Load() != int32(podHealthy) {
+			time.Sleep(100 * time.Millisecond)
+		}
+		if _, err := c.Write([]byte("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")); err != nil {
+			return
+		}
+	}
+}
+
+// mesh runs f with a clock of its own, and a cluster of four pods that are well.
+func withFakePods(t *testing.T, cfg *compiled.Cluster, f func(p *fakePods, c *Cluster)) {
+	t.Helper()
+	synctest.Test(t, func(*testing.T) {
+		p := &fakePods{modes: map[string]*atomic.Int32{}, dialCounts: map[string]*atomic.Int32{}}
+		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", makeEndpoints(4), 10*time.Second
+		cfg.CircuitBreakers = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+		for _, e := range cfg.Endpoints {
+			p.modes[e.Key], p.dialCounts[e.Key] = &atomic.Int32{}, &atomic.Int32{}
+		}
+		m := NewManager(Options{Dialer: p})
+		m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": cfg}})
+		f(p, m.Get("c"))
+		for _, h := range m.Get("c").Hosts() {
+			p.setMode(h, podHealthy)
+		}
+		time.Sleep(time.Minute)
+		m.Close()
+	})
+}
+
+// request sends one, as the exchange does, to whom the cluster picks. Its client waits for 20 seconds.
+func sendPickedRequest(c *Cluster, path string) (*Host, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+	defer cancel()
+	for {
+		h, err := c.Pick(&PickContext{})
+		if err != nil {
+			return nil, err
+		}
+		h.BeginRequest()
+		l, ok := h.TryAcquire(message.HTTP11, nil)
+		if !ok {
+			l, err = h.Acquire(ctx, message.HTTP11, nil)
+		}
+		if err != nil {
+			h.EndRequest()
+			if errors.Is(err, ErrHostUnreachable) {
+				continue
+			}
+			return h, err
+		}
+		stop := context.AfterFunc(ctx, func() { l.Stream.Reset(message.Cancel) })
+		head := &message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}
+		_ = l.Stream.WriteHead(head, true) // an error shows in the next line
+		_ = l.Stream.Flush()
+		if _, err = l.Stream.ReadHead(head); err == nil {
+			h.Stats.RequestsSuccess.Add(1)
+			h.ReportResponse(head.Status)
+		}
+		stop()
+		l.Release()
+		h.EndRequest()
+		return h, err
+	}
+}
+
+// load sends a request every so often, and returns how many went to whom, and how many of them took more than half a second or failed.
+func generateLoad(c *Cluster, duration, every time.Duration, path string) (served map[*Host]int, slow int) {
+	served = map[*Host]int{}
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for end := time.Now().Add(duration); time.Now().Before(end); time.Sleep(every) {
+		wg.Go(func() {
+			start := time.Now()
+			h, err := sendPickedRequest(c, path)
+			mu.Lock()
+			defer mu.Unlock()
+			served[h]++
+			if err != nil || time.Since(start) > 500*time.Millisecond {
+				slow++
+			}
+		})
+	}
+	wg.Wait()
+	return served, slow
+}
+
+// After two seconds requests avoid a silent endpoint, however many there are of them: less than one in 200 is slow. It hears from us now and then, and is
+// back within ten seconds when it answers.
+func TestDownEndpointsAreAvoided(t *testing.T) {
+	for name, modes := range map[string][]podMode{
+		"a dead node": {podDead}, "two dead nodes": {podDead, podDead}, "a process that hangs": {podFrozen}, "two that hang": {podFrozen, podFrozen}, "one of each": {podDead, podFrozen},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
+				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
+				hosts := c.Hosts()[:len(modes)]
+				for i, h := range hosts {
+					p.setMode(h, modes[i])
+				}
+				begin := time.Now()
+				generateLoad(c, 2*time.Second, 5*time.Millisecond, "/")
+				t.Logf("clients of the first two seconds were done after %v", time.Since(begin))
+				for i, h := range hosts {
+					if want := map[podMode]Liveness{podDead: Unreachable, podFrozen: Unresponsive}[modes[i]]; h.Liveness() != want || !h.Avoided() {
+						t.Errorf("%s: %v, avoided %v, want: %v", h.Key, h.Liveness(), h.Avoided(), want)
+					}
+					p.dialCounts[h.Key].Store(0)
+				}
+				served, slow := generateLoad(c, 30*time.Second, 10*time.Millisecond, "/")
+				if slow > 3000/200 {
+					t.Errorf("%d of 3000 requests are slow", slow)
+				}
+				for _, h := range hosts {
+					if n := served[h] + int(p.dialCounts[h.Key].Load()); n > 10 {
+						t.Errorf("%s was asked %d times in half a minute", h.Key, n)
+					}
+					p.setMode(h, podHealthy)
+				}
+				generateLoad(c, 10*time.Second, 10*time.Millisecond, "/")
+				if served, slow = generateLoad(c, 5*time.Second, 5*time.Millisecond, "/"); slow > 0 {
+					t.Errorf("%d requests are slow when all are well", slow)
+				}
+				for _, h := range hosts {
+					if served[h] < 150 {
+						t.Errorf("%s is responding again, and serves %d of 1000 requests", h.Key, served[h])
+					}
+				}
+			})
+		})
+	}
+}
+
+// A request that waits for a connection to an endpoint that turns out to be silent goes to another one.
+func TestPendingDialMovesToAnotherHost(t *testing.T) {
+	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
+		for _, h := range c.Hosts()[:3] {
+			p.setMode(h, podDead)
+		}
+		start := time.Now()
+		for range 20 {
+			if _, err := sendPickedRequest(c, "/"); err != nil {
+				t.Error(err)
+			}
+		}
+		if took := time.Since(start); took > 5*time.Second {
+			t.Errorf("20 requests with one of four endpoints alive: %v", took)
+		}
+	})
+}
+
+// Requests that take long are no silence, be they few or all.
+func TestSlowResponsesDoNotMarkHostDown(t *testing.T) {
+	for name, every := range map[string]time.Duration{"many": 20 * time.Millisecond, "few": 3 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
+				p.responseDelay = func(path string) time.Duration {
+					if path == "/poll" {
+						return 15 * time.Second
+					}
+					return time.Millisecond
+				}
+				var wg sync.WaitGroup
+				for path, every := range map[string]time.Duration{"/poll": every, "/": 100 * time.Millisecond} {
+					wg.Go(func() { generateLoad(c, 2*time.Minute, every, path) })
+				}
+				done := make(chan struct{})
+				go func() { wg.Wait(); close(done) }()
+				for {
+					select {
+					case <-done:
+						return
+					case <-time.After(100 * time.Millisecond):
+						if i := slices.IndexFunc(c.Hosts(), func(h *Host) bool { return h.Liveness() != Responsive }); i >= 0 {
+							t.Fatalf("taken for silent: %v", c.Hosts()[i].Liveness())
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+// When all are silent nobody is refused, and all get requests.
+func TestNoHostIsAvoidedWhenAllAreDown(t *testing.T) {
+	withFakePods(t, &compiled.Cluster{LB: compiled.LBConfig{Policy: compiled.Random}}, func(p *fakePods, c *Cluster) {
+		for _, h := range c.Hosts() {
+			p.setMode(h, podDead)
+		}
+		go generateLoad(c, 5*time.Second, 100*time.Millisecond, "/")
+		time.Sleep(5 * time.Second)
+		for key, part := range pickShares(t, c, 4000) {
+			if !approxEqual(part, 0.25) {
+				t.Errorf("%s gets %.2f", key, part)
+			}
+		}
+		for _, h := range c.Hosts() {
+			if h.Liveness() != Unreachable || h.Avoided() {
+				t.Errorf("%s: %v, avoided: %v", h.Key, h.Liveness(), h.Avoided())
+			}
+		}
+	})
+}
+
+// After an outage that concerned all of them, the first one that is back does not serve alone for long.
+func TestHostsRecoverTogetherAfterOutage(t *testing.T) {
+	withFakePods(t, &compiled.Cluster{}, func(p *fakePods, c *Cluster) {
+		for _, h := range c.Hosts() {
+			p.setMode(h, podDead)
+		}
+		go generateLoad(c, 32*time.Second, 20*time.Millisecond, "/")
+		time.Sleep(30 * time.Second)
+		for _, h := range c.Hosts() {
+			if h.Liveness() != Unreachable {
+				t.Errorf("%s: %v", h.Key, h.Liveness())
+			}
+			p.setMode(h, podHealthy)
+		}
+		time.Sleep(2 * time.Second)
+		if got := pickShares(t, c, 1000); len(got) != 4 {
+			t.Errorf("after two seconds requests go to %v", got)
+		}
+	})
+}
+
+// The configuration has the last word: as many are avoided as max_ejection_percent allows, if it is set, and none when a priority panics.
+func TestConfigLimitsAvoidedHosts(t *testing.T) {
+	bound, free := testOutlierConfig(), testOutlierConfig()
+	bound.MaxEjectionPercent, bound.LimitsUnresponsive = 25, true
+	for name, tt := range map[string]struct {
+		cfg  compiled.Cluster
+		want int
+	}{
+		"max_ejection_percent":     {compiled.Cluster{Outlier: bound}, 1},
+		"its default is no demand": {compiled.Cluster{Outlier: free}, 2},
+		"healthy_panic_threshold":  {compiled.Cluster{LB: compiled.LBConfig{PanicThreshold: 60}}, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFakePods(t, &tt.cfg, func(p *fakePods, c *Cluster) {
+				for _, h := range c.Hosts()[:2] {
+					p.setMode(h, podDead)
+				}
+				generateLoad(c, 5*time.Second, 10*time.Millisecond, "/")
+				avoided := 0
+				for _, h := range c.Hosts() {
+					if h.Avoided() {
+						avoided++
+					}
+				}
+				if got := pickShares(t, c, 1000); avoided != tt.want || len(got) != 4-tt.want {
+					t.Errorf("%d are avoided, want %d; requests go to %v", avoided, tt.want, got)
+				}
+			})
+		})
+	}
+}

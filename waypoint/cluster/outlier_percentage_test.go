@@ -1,0 +1,93 @@
+package cluster
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+)
+
+// A host of which half of the answers in an interval are errors is ejected, though no two come in a row; not so when it has had too few
+// requests, or too few others have had enough to compare it with.
+func TestFailurePercentage(t *testing.T) {
+	for _, tt := range []struct {
+		name            string
+		hosts, requests int
+		failing         int // of the first host's, each second one
+		threshold       uint32
+		enforce         uint32
+		want            bool
+	}{
+		{"half of them", 5, 50, 25, 50, 100, true},
+		{"fewer", 5, 50, 24, 50, 100, false},
+		{"too few requests", 5, 49, 24, 10, 100, false},
+		{"too few hosts", 4, 50, 25, 50, 100, false},
+		{"not enforced", 5, 50, 25, 50, 0, false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := NewManager(Options{})
+			defer m.Close()
+			o := testOutlierConfig()
+			o.FailurePercentage = &compiled.FailurePercentage{Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce}
+			m.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: makeEndpoints(tt.hosts), Outlier: o}}})
+			c := m.Get("c")
+			for i, h := range c.Hosts() {
+				for k := range tt.requests {
+					if i == 0 && k%2 == 1 && k/2 < tt.failing {
+						h.ReportOutcome(ServerError)
+					} else {
+						h.ReportOutcome(Succeeded)
+					}
+				}
+			}
+			if c.Hosts()[0].Ejected() {
+				t.Errorf("%s: ejected before the interval is over", tt.name)
+			}
+			time.Sleep(11 * time.Second)
+			for i, h := range c.Hosts() {
+				if h.Ejected() != (tt.want && i == 0) {
+					t.Errorf("%s: host %d ejected: %v", tt.name, i, h.Ejected())
+				}
+			}
+			if s := pickShares(t, c, 200)[c.Hosts()[0].Key]; (s == 0) != tt.want {
+				t.Errorf("%s: picked: %.2f", tt.name, s)
+			}
+			time.Sleep(time.Minute)
+			if c.Hosts()[0].Ejected() {
+				t.Errorf("%s: it never comes back", tt.name)
+			}
+			if c.outlierCheckPending.Load() {
+				t.Errorf("%s: hosts without requests are looked at", tt.name)
+			}
+		})
+	}
+}
+
+// With split errors, failures to connect have a percentage of their own; and no more hosts are ejected than max_ejection_percent allows.
+func TestLocalOriginFailurePercentage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := NewManager(Options{})
+		defer m.Close()
+		o := testOutlierConfig()
+		o.SplitLocalOrigin, o.EnforceLocalOrigin = true, 0
+		o.FailurePercentage = &compiled.FailurePercentage{Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100}
+		m.Update(fourHostConfig(o))
+		c := m.Get("c")
+		for _, h := range c.Hosts() {
+			for range 10 {
+				h.ReportOutcome(ConnectFailed)
+			}
+		}
+		time.Sleep(11 * time.Second)
+		n := 0
+		for _, h := range c.Hosts() {
+			if h.Ejected() {
+				n++
+			}
+		}
+		if n != 2 {
+			t.Errorf("%d of 4 are ejected, want half of them", n)
+		}
+	})
+}

@@ -1,0 +1,293 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strconv"
+
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+
+	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
+	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+)
+
+// matching compiles a filter_chain_matcher into a Dispatch: authority, then address, then port, then protocol. Any of the four
+// may be missing; what nests in another order, or uses another input, cannot be expressed and refuses the part that it decides.
+//
+// The rules of xds.type.matcher.v3 hold: a nested matcher that does not match counts as no match of its parent, so that the
+// parent's on_no_match is next; of several prefixes the longest is tried first and, if it does not match, the next, unless that
+// one is exclusive.
+type matcherCompiler struct {
+	*resourceGraph
+	listener     *compiledListener         // whose matcher it is
+	chainsByName map[string]*compiledChain // of that listener by name, the first of each
+	uniqueNames  bool                      // no two chains have the same name
+	decoder      *anyDecoder
+	result       *compiled.InternalListener
+	// refused are the leaves that could not be expressed, or lead nowhere.
+	leafErrors []string
+	// leads are the names that were followed.
+	chainRefs []chainRef
+
+	// Ranges are compiled once: before has those of the last time, kept those of this one.
+	prevRanges prevIndex[compiledRange]
+	ipRanges   []*compiledRange
+	usage      []*fieldUsage // of the IPMatcher, whose Any the census of the listener passes over
+}
+
+// input is what a matcher tree looks at.
+type matcherInput int
+
+const (
+	inputOther matcherInput = iota
+	inputAuthority
+	inputAddress
+	inputPort
+	inputProtocol
+)
+
+func (m *matcherCompiler) classifyInput(t *xdscorev3.TypedExtensionConfig) (matcherInput, error) {
+	e, err := m.decoder.unpack(t.GetTypedConfig())
+	if err != nil {
+		return inputOther, err
+	}
+	switch in := e.Message.(type) {
+	case *inputsv3.DestinationIPInput:
+		return inputAddress, nil
+	case *inputsv3.DestinationPortInput:
+		return inputPort, nil
+	case *inputsv3.ApplicationProtocolInput:
+		return inputProtocol, nil
+	case *inputsv3.FilterStateInput:
+		if in.GetKey() == filter.AuthorityKey && in.GetField() == "" {
+			return inputAuthority, nil
+		}
+		return inputOther, fmt.Errorf("selecting a filter chain by filter state %q is not supported", in.GetKey())
+	}
+	return inputOther, fmt.Errorf("selecting a filter chain by input %s is not supported", e.Type)
+}
+
+func (m *matcherCompiler) compile(top *matcherv3.Matcher) error {
+	return m.compileAuthorities(&matcherv3.Matcher_OnMatch{OnMatch: &matcherv3.Matcher_OnMatch_Matcher{Matcher: top}})
+}
+
+// tree returns the matcher_tree below on, and what it looks at. nil: on is an action.
+func (m *matcherCompiler) nestedTree(on *matcherv3.Matcher_OnMatch) (*matcherv3.Matcher, matcherInput, error) {
+	if on.GetKeepMatching() {
+		return nil, inputOther, errors.New("keep_matching is not supported")
+	}
+	next := on.GetMatcher()
+	if next == nil {
+		return nil, inputOther, nil
+	}
+	if next.GetMatcherTree() == nil {
+		return nil, inputOther, errors.New("only matcher_tree is supported, not matcher_list")
+	}
+	in, err := m.classifyInput(next.GetMatcherTree().GetInput())
+	return next, in, err
+}
+
+// exact returns the map of a tree, the only kind that is known for what is no address.
+func exactMatchMap(t *matcherv3.Matcher) (map[string]*matcherv3.Matcher_OnMatch, error) {
+	mm := t.GetMatcherTree().GetExactMatchMap()
+	if mm == nil {
+		return nil, errors.New("only exact_match_map is supported")
+	}
+	return mm.GetMap(), nil
+}
+
+func (m *matcherCompiler) compileAuthorities(on *matcherv3.Matcher_OnMatch) error {
+	t, in, err := m.nestedTree(on)
+	if err != nil {
+		return err
+	}
+	if t == nil || in != inputAuthority {
+		return m.compileAddresses(on)
+	}
+	values, err := exactMatchMap(t)
+	if err != nil {
+		return fmt.Errorf("authority: %w", err)
+	}
+	m.result.Authorities = make(map[string]*compiled.PortMatch, len(values))
+	for authority, next := range values {
+		m.result.Authorities[authority] = m.compilePorts(next)
+	}
+	if t.GetOnNoMatch() == nil {
+		return nil
+	}
+	return m.compileAddresses(t.GetOnNoMatch())
+}
+
+func (m *matcherCompiler) compileAddresses(on *matcherv3.Matcher_OnMatch) error {
+	t, in, err := m.nestedTree(on)
+	if err != nil {
+		return err
+	}
+	if t == nil || in != inputAddress {
+		m.result.DefaultMatch = mergePorts(m.compilePorts(on), m.result.DefaultMatch)
+		return nil
+	}
+	if no := t.GetOnNoMatch(); no != nil {
+		m.result.DefaultMatch = mergePorts(m.compilePorts(no), m.result.DefaultMatch)
+	}
+	custom := t.GetMatcherTree().GetCustomMatch()
+	if custom == nil {
+		return errors.New("address: only custom_match with an IPMatcher is supported")
+	}
+	all, err := m.compileIPMatcher(custom.GetTypedConfig())
+	if err != nil {
+		return fmt.Errorf("address: custom_match: %w", err)
+	}
+	m.result.Addresses = buildAddressTable(all, m.result.DefaultMatch)
+	return nil
+}
+
+func parseCIDR(c *xdscorev3.CidrRange) (netip.Prefix, error) {
+	a, err := netip.ParseAddr(c.GetAddressPrefix())
+	if err != nil {
+		return netip.Prefix{}, fmt.Errorf("address_prefix %q is not an IP address", c.GetAddressPrefix())
+	}
+	a = a.Unmap()
+	p, err := a.Prefix(int(c.GetPrefixLen().GetValue()))
+	if err != nil {
+		return netip.Prefix{}, fmt.Errorf("prefix_len %d is too long for %s", c.GetPrefixLen().GetValue(), a)
+	}
+	return p, nil
+}
+
+// port compiles what is below an address. What cannot be expressed becomes a chain that refuses.
+func (m *matcherCompiler) compilePorts(on *matcherv3.Matcher_OnMatch) *compiled.PortMatch {
+	t, in, err := m.nestedTree(on)
+	if err != nil {
+		return &compiled.PortMatch{AnyPort: m.failMatch(err)}
+	}
+	if t == nil || in != inputPort {
+		return &compiled.PortMatch{AnyPort: m.compileProtocols(on)}
+	}
+	values, err := exactMatchMap(t)
+	if err != nil {
+		return &compiled.PortMatch{AnyPort: m.failMatch(fmt.Errorf("port: %w", err))}
+	}
+	out := &compiled.PortMatch{Ports: make(map[uint16]*compiled.ProtocolMatch, len(values))}
+	for text, next := range values {
+		n, err := strconv.ParseUint(text, 10, 16)
+		if err != nil || strconv.FormatUint(n, 10) != text {
+			continue // the input renders ports in plain decimal: such a key never matches
+		}
+		out.Ports[uint16(n)] = m.compileProtocols(next)
+	}
+	if no := t.GetOnNoMatch(); no != nil {
+		out = mergePorts(out, m.compilePorts(no))
+	}
+	return out
+}
+
+// The keys of ApplicationProtocolInput: it renders the list of protocols quoted.
+const (
+	keyHTTP10 = "'http/1.0'"
+	keyHTTP11 = "'http/1.1'"
+	keyH2C    = "'h2c'"
+)
+
+func (m *matcherCompiler) compileProtocols(on *matcherv3.Matcher_OnMatch) *compiled.ProtocolMatch {
+	t, in, err := m.nestedTree(on)
+	switch {
+	case err != nil:
+		return m.failMatch(err)
+	case t == nil:
+		return &compiled.ProtocolMatch{Chain: m.resolveAction(on)}
+	case in != inputProtocol:
+		return m.failMatch(errors.New("matchers must be nested in this order: authority, address, port, protocol"))
+	}
+	values, err := exactMatchMap(t)
+	if err != nil {
+		return m.failMatch(fmt.Errorf("protocol: %w", err))
+	}
+	out := &compiled.ProtocolMatch{}
+	for key, next := range values {
+		to := m.compileProtocols(next)
+		if to.Chain == nil {
+			return m.failMatch(fmt.Errorf("protocol %s: the match must select a filter chain", key))
+		}
+		switch key {
+		case keyHTTP10:
+			out.HTTP10 = to.Chain
+		case keyHTTP11:
+			out.HTTP11 = to.Chain
+		case keyH2C:
+			out.H2C = to.Chain
+		default: // the inspector never reports anything else
+		}
+	}
+	if no := t.GetOnNoMatch(); no != nil {
+		out = mergeProtocols(out, m.compileProtocols(no))
+	}
+	return out
+}
+
+// chain resolves an action.
+func (m *matcherCompiler) resolveAction(on *matcherv3.Matcher_OnMatch) *compiled.Chain {
+	a := on.GetAction()
+	if a == nil {
+		return m.failLeaf("", errors.New("a matcher or an action is required"))
+	}
+	name, err := decodeAs(m.decoder, a.GetTypedConfig(), &wrapperspb.StringValue{})
+	if err != nil {
+		return m.failLeaf(a.GetName(), fmt.Errorf("action %q: %w", a.GetName(), err))
+	}
+	c := m.chainsByName[name.GetValue()]
+	m.chainRefs = append(m.chainRefs, chainRef{name.GetValue(), c})
+	if c != nil {
+		return c.result
+	}
+	return m.failLeaf(name.GetValue(), fmt.Errorf("filter chain %q does not exist", name.GetValue()))
+}
+
+func newFailedChain(name string, err error) *compiled.Chain {
+	return &compiled.Chain{Name: name, ConfigErr: err}
+}
+
+// refuse makes a leaf that refuses.
+func (m *matcherCompiler) failLeaf(name string, err error) *compiled.Chain {
+	err = fmt.Errorf("filter_chain_matcher: %w", err)
+	m.leafErrors = append(m.leafErrors, err.Error())
+	return newFailedChain(name, err)
+}
+
+func (m *matcherCompiler) failMatch(err error) *compiled.ProtocolMatch {
+	return &compiled.ProtocolMatch{Chain: m.failLeaf("", err)}
+}
+
+// mergePorts answers as a does and, where a has no answer, as b does.
+func mergePorts(a, b *compiled.PortMatch) *compiled.PortMatch {
+	if a == nil || b == nil || a == b {
+		return cmp.Or(a, b)
+	}
+	out := &compiled.PortMatch{AnyPort: mergeProtocols(a.AnyPort, b.AnyPort)}
+	if len(a.Ports)+len(b.Ports) > 0 {
+		out.Ports = map[uint16]*compiled.ProtocolMatch{}
+	}
+	for p, m := range a.Ports {
+		out.Ports[p] = mergeProtocols(mergeProtocols(m, a.AnyPort), mergeProtocols(b.Ports[p], b.AnyPort))
+	}
+	for p, m := range b.Ports {
+		if _, ok := a.Ports[p]; !ok {
+			out.Ports[p] = mergeProtocols(a.AnyPort, mergeProtocols(m, b.AnyPort))
+		}
+	}
+	return out
+}
+
+func mergeProtocols(a, b *compiled.ProtocolMatch) *compiled.ProtocolMatch {
+	if a == nil || b == nil || a.Chain != nil {
+		return cmp.Or(a, b)
+	}
+	or := func(s compiled.SniffedProtocol) *compiled.Chain { return cmp.Or(a.ForProtocol(s), b.ForProtocol(s)) }
+	return &compiled.ProtocolMatch{HTTP10: or(compiled.HTTP10), HTTP11: or(compiled.HTTP11), H2C: or(compiled.H2C), Default: or(compiled.UnknownProtocol)}
+}

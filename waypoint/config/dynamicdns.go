@@ -1,0 +1,63 @@
+package config
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	dynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/dynamic_forward_proxy/v3"
+	snidynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
+)
+
+// dynamic compiles the cluster type of ServiceEntries with resolution DYNAMIC_DNS. Its transport socket comes later, by dynamicHops.
+func (b *clusterBase) compileDynamicDNS(d *anyDecoder, ct *clusterv3.Cluster_CustomClusterType) error {
+	e, err := d.unpack(ct.GetTypedConfig())
+	if err != nil {
+		return fmt.Errorf("cluster_type %q: %w", ct.GetName(), err)
+	}
+	m, ok := e.Message.(*dynamicv3.ClusterConfig)
+	if !ok {
+		return fmt.Errorf("cluster_type %q is not supported", ct.GetName())
+	}
+	if m.GetSubClustersConfig() != nil {
+		return fmt.Errorf("cluster_type %q: sub_clusters_config is not supported", ct.GetName())
+	}
+	cache := m.GetDnsCacheConfig()
+	b.template.DynamicDNS = &compiled.DynamicDNS{ // with Envoy's defaults
+		Family:             cache.GetDnsLookupFamily(),
+		Refresh:            xdsvalue.Duration(cache.GetDnsRefreshRate(), time.Minute),
+		MinRefresh:         xdsvalue.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
+		Timeout:            xdsvalue.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),
+		HostTTL:            xdsvalue.Duration(cache.GetHostTtl(), 5*time.Minute),
+		MaxNames:           int(xdsvalue.Or(cache.GetMaxHosts(), 1024)),
+		MaxPendingRequests: int(xdsvalue.Or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
+	}
+	return nil
+}
+
+// dynamicHops adds what leads to the endpoint behind the dial. Envoy's ports for names without one are those of HTTP, and of HTTPS if the
+// connection is TLS.
+func (b *clusterBase) setDynamicDNSHops() {
+	d := b.template.DynamicDNS
+	d.Hops, d.DefaultPort = b.defaultSocket.hops, 80
+	for i := range d.Hops {
+		if d.Hops[i].TLS != nil {
+			d.DefaultPort = 443
+		}
+	}
+}
+
+// sniDynamic is the filter by which the name in a client's TLS hello becomes its endpoint. Only the cluster looks names up here, so what
+// is left to the filter is the port, and that the hello is read.
+func (c *chainCompiler) compileSNIForwardProxy(m *snidynamicv3.FilterConfig) error {
+	if m.GetPortValue() > 65535 {
+		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
+	}
+	c.chain.result.ReadsServerName = true
+	c.sniPort = cmp.Or(uint16(m.GetPortValue()), 443) //nolint:gosec // see above; 443 is Envoy's default for TLS
+	return nil
+}

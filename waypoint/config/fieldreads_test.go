@@ -1,0 +1,41 @@
+package config
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+// A field is honoured only if somebody reads what it was compiled into: each field of a program or route type that fields.txt
+// names is read outside of this package, and what comes after " + " outside of its own package. Assigning to it is not reading it.
+func TestCompiledFieldsAreRead(t *testing.T) {
+	l := getPackageIndex(t)
+	read := func(where string, hook bool) bool {
+		pkg, field, _ := strings.Cut(where, ".")
+		for path, used := range l.usedNames {
+			if path == modulePath+"waypoint/config" || hook && path == modulePath+"waypoint/"+pkg {
+				continue
+			}
+			if used[modulePath+"waypoint/"+pkg+"."+field] {
+				return true
+			}
+		}
+		return false
+	}
+	unread := map[string][]string{}
+	for path, r := range xdsfields.Load().Rules {
+		needs, _, _ := strings.Cut(r.Reason, ": ")
+		for i, id := range strings.Split(needs, " + ") {
+			if r.Class == xdsfields.Supported && strings.Count(id, ".") == 2 && !read(id, i > 0) {
+				unread[id] = append(unread[id], path)
+			}
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(unread)) {
+		slices.Sort(unread[id])
+		t.Errorf("nobody reads %s: %v are not honoured", id, unread[id])
+	}
+}

@@ -1,0 +1,174 @@
+package config
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+)
+
+func findMessageDescriptor(t *testing.T, message string) protoreflect.MessageDescriptor {
+	t.Helper()
+	d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(message))
+	if err != nil {
+		t.Errorf("[%s]: %v", message, err)
+		return nil
+	}
+	return d.(protoreflect.MessageDescriptor)
+}
+
+// Every line names a field that exists, and every value of an enum one that exists.
+func TestFieldTableNamesExistingFields(t *testing.T) {
+	tab := xdsfields.Load()
+	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
+		if strings.HasPrefix(path, "struct:") {
+			continue // known by TypedStruct only: there is no descriptor
+		}
+		i := strings.LastIndexByte(path, '.')
+		d := findMessageDescriptor(t, path[:i])
+		if d == nil {
+			continue
+		}
+		fd := d.Fields().ByName(protoreflect.Name(path[i+1:]))
+		if fd == nil {
+			t.Errorf("%s: no such field", path)
+			continue
+		}
+		for value := range tab.Rules[path].ValueRules {
+			if fd.Kind() == protoreflect.EnumKind && fd.Enum().Values().ByName(protoreflect.Name(value)) == nil {
+				t.Errorf("%s = %s: no such value", path, value)
+			}
+		}
+	}
+}
+
+// What an honoured field leads to is decided field by field, so every message that can be reached has a section.
+func TestFieldTableCoversReachableMessages(t *testing.T) {
+	tab := xdsfields.Load()
+	for message := range tab.ListedMessages {
+		if strings.HasPrefix(message, "struct:") {
+			continue
+		}
+		d := findMessageDescriptor(t, message)
+		if d == nil {
+			continue
+		}
+		for i := range d.Fields().Len() {
+			fd := d.Fields().Get(i)
+			r := tab.Rules[message+"."+string(fd.Name())]
+			if r == nil || r.Class != xdsfields.Supported || r.CoversSubfields {
+				continue
+			}
+			below := fd.Message()
+			if fd.IsMap() {
+				below = fd.MapValue().Message()
+			}
+			if below == nil || below.ParentFile().Package() == "google.protobuf" || tab.ListedMessages[string(below.FullName())] {
+				continue
+			}
+			t.Errorf("%s is honoured, but there is no [%s]", r.Path, below.FullName())
+		}
+	}
+}
+
+// Every honoured field says where; the identifiers of packages that are here must exist, so that what is renamed or removed
+// takes its line along.
+func TestFieldTableNamesExistingIdentifiers(t *testing.T) {
+	known := map[string]map[string]bool{"config": declaredIdentifiers(t, "."), "compiled": declaredIdentifiers(t, "../compiled"), "route": declaredIdentifiers(t, "../route")}
+	tab := xdsfields.Load()
+	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
+		r := tab.Rules[path]
+		if r.Class != xdsfields.Supported {
+			continue
+		}
+		where, _, _ := strings.Cut(r.Reason, ":")
+		where, _, _ = strings.Cut(where, " + ")
+		switch where {
+		case "filter", "telemetry", "identity", "fields":
+			continue // a package, which another test looks into
+		}
+		pkg, name, ok := strings.Cut(where, ".")
+		if !ok || known[pkg] == nil || !known[pkg][name] {
+			t.Errorf("%s: %q is no identifier of config, compiled or route", path, where)
+		}
+	}
+}
+
+// identifiers collects Type, Type.Field, func and method names of a package.
+func declaredIdentifiers(t *testing.T, dir string) map[string]bool {
+	t.Helper()
+	out := map[string]bool{}
+	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range files {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		f, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, decl := range f.Decls {
+			switch x := decl.(type) {
+			case *ast.FuncDecl:
+				out[x.Name.Name] = true
+			case *ast.GenDecl:
+				for _, s := range x.Specs {
+					if ts, ok := s.(*ast.TypeSpec); ok {
+						addTypeIdentifiers(ts, out)
+					}
+				}
+			}
+		}
+	}
+	return out
+}
+
+func addTypeIdentifiers(ts *ast.TypeSpec, out map[string]bool) {
+	out[ts.Name.Name] = true
+	st, ok := ts.Type.(*ast.StructType)
+	if !ok {
+		return
+	}
+	for _, f := range st.Fields.List {
+		for _, n := range f.Names {
+			out[ts.Name.Name+"."+n.Name] = true
+		}
+	}
+}
+
+func TestPerConnectionHeaderIsReported(t *testing.T) {
+	const path = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy.TunnelingConfig.headers_to_add"
+	for value, want := range map[string]xdsfields.SupportClass{
+		"waypoint": xdsfields.Supported,
+		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%": xdsfields.Supported,
+		"%FILTER_STATE(io.istio.baggage:PLAIN)%":                        xdsfields.Supported,
+		"%FILTER_STATE(my.own:PLAIN)%":                                  xdsfields.Reported,
+	} {
+		m := &tcpv3.TcpProxy{TunnelingConfig: &tcpv3.TcpProxy_TunnelingConfig{HeadersToAdd: []*corev3.HeaderValueOption{
+			{Header: &corev3.HeaderValue{Key: "plain", Value: "x"}}, {Header: &corev3.HeaderValue{Key: "baggage", Value: value}}}}}
+		got := xdsfields.Supported
+		for _, f := range newFieldCounter().countFields(newAnyDecoder(), m).unsupported {
+			if strings.HasPrefix(f.Path, path) {
+				got = f.Class
+			}
+		}
+		if got != want {
+			t.Errorf("%s: %v, want %v", value, got, want)
+		}
+	}
+}

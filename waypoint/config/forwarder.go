@@ -1,0 +1,228 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	setstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+)
+
+// isPath tells whether a listener forwards all that it gets as CONNECTs.
+func isTunnelForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, d *anyDecoder) bool {
+	if l.GetInternalListener() == nil || l.GetFilterChainMatcher() != nil || l.GetDefaultFilterChain() != nil {
+		return false
+	}
+	fs := c.GetFilters()
+	if len(fs) == 0 {
+		return false
+	}
+	e, err := d.unpack(fs[len(fs)-1].GetTypedConfig())
+	tcp, ok := e.Message.(*tcpv3.TcpProxy)
+	return err == nil && ok && tcp.GetTunnelingConfig() != nil
+}
+
+// compilePath compiles a listener that [isPath]. The cluster that it leads to is followed by [graph.follow]. baggage is what the proxy says
+// of itself where a filter asks for it.
+func (d *anyDecoder) compileForwarder(l *listenerv3.Listener, c *listenerv3.FilterChain, baggage string) *tunnelForwarder {
+	p := &tunnelForwarder{listenerName: l.GetName()}
+	var errs []error
+	for _, f := range l.GetListenerFilters() {
+		e, err := d.unpack(f.GetTypedConfig())
+		switch {
+		case err != nil:
+			errs = append(errs, fmt.Errorf("listener_filters %q: %w", f.GetName(), err))
+		case e.Type == typeOriginalDst && f.GetFilterDisabled() == nil:
+			p.restoresOriginalDst = true
+		case e.Type == typeHTTPInspector: // nothing here asks what it saw
+		default:
+			errs = append(errs, fmt.Errorf("listener_filters %q: %s is not supported on a listener that forwards to a tunnel", f.GetName(), e.Type))
+		}
+	}
+	filters := c.GetFilters()
+	for i, f := range filters {
+		e, err := d.unpack(f.GetTypedConfig())
+		if err != nil {
+			errs = append(errs, fmt.Errorf("filters[%d] %q: %w", i, f.GetName(), err))
+			continue
+		}
+		if e.Type == typePeerMetadata {
+			p.addBaggage(e, baggage)
+			continue
+		}
+		if canSkipFilter(e.Type) {
+			continue
+		}
+		switch m := e.Message.(type) {
+		case *setstatev3.Config:
+			errs = append(errs, p.addFilterState(m))
+		case *tcpv3.TcpProxy:
+			if i != len(filters)-1 {
+				errs = append(errs, fmt.Errorf("filters[%d]: tcp_proxy must be the last filter", i))
+				continue
+			}
+			errs = append(errs, p.compileTunneling(m))
+		default:
+			errs = append(errs, fmt.Errorf("filters[%d] %q: %s is not supported on a listener that forwards to a tunnel", i, f.GetName(), e.Type))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		p.err = fmt.Errorf("listener %q: %w", l.GetName(), err)
+	}
+	return p
+}
+
+// typePeerMetadata is a network filter that leaves the proxy's baggage in filter state, for a header of the CONNECT.
+const typePeerMetadata = "envoy.extensions.network_filters.peer_metadata.Config"
+
+func (p *tunnelForwarder) addBaggage(e decodedAny, baggage string) {
+	c, _ := e.Message.(*structpb.Struct)
+	for _, name := range []string{"baggage_key", "baggageKey"} {
+		if key := c.GetFields()[name].GetStringValue(); key != "" && baggage != "" {
+			p.stateEntries = append(p.stateEntries, filterStateEntry{key: key, value: formatString{{literal: baggage}}})
+		}
+	}
+}
+
+// addState takes over the entries of a set_filter_state filter.
+func (p *tunnelForwarder) addFilterState(m *setstatev3.Config) error {
+	for _, v := range append(m.GetOnNewConnection(), m.GetOnDownstreamTlsHandshake()...) {
+		f, err := parseFormatString(v.GetFormatString().GetTextFormatSource().GetInlineString())
+		if err != nil {
+			return fmt.Errorf("set_filter_state %q: %w", v.GetObjectKey(), err)
+		}
+		share := v.GetSharedWithUpstream().Number()
+		p.stateEntries = append(p.stateEntries, filterStateEntry{
+			key: v.GetObjectKey(), value: f, skipEmpty: v.GetSkipIfEmpty(), shareUpstream: share != 0, transitive: share == 2,
+		})
+	}
+	return nil
+}
+
+// setTunnel compiles the terminal filter of a path.
+func (p *tunnelForwarder) compileTunneling(tcp *tcpv3.TcpProxy) error {
+	if tcp.GetCluster() == "" {
+		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
+	}
+	p.cluster.name = tcp.GetCluster()
+	t := tcp.GetTunnelingConfig()
+	p.usePost, p.wantsPeerInfo = t.GetUsePost(), t.GetPropagateResponseHeaders()
+	var err error
+	if p.authority, err = parseFormatString(t.GetHostname()); err != nil {
+		return fmt.Errorf("tunneling_config.hostname: %w", err)
+	}
+	for i, h := range t.GetHeadersToAdd() {
+		name := strings.ToLower(h.GetHeader().GetKey())
+		f, err := parseFormatString(h.GetHeader().GetValue())
+		if err != nil {
+			return fmt.Errorf("tunneling_config.headers_to_add[%d] (%s): %w", i, name, err)
+		}
+		p.headers = append(p.headers, connectHeader{name, f})
+	}
+	return nil
+}
+
+// followListeners finds out what each internal listener does with a connection.
+func (g *resourceGraph) resolveInternalListeners() {
+	for _, name := range slices.Sorted(maps.Keys(g.listeners)) {
+		switch ls := g.listeners[name]; {
+		case ls.internal != nil:
+			g.listenerTargets[name] = listenerTarget{internal: ls.internal}
+		case ls.unresolvedForwarder != nil:
+			g.listenerTargets[name] = listenerTarget{forwarder: g.resolveForwarder(name, nil)}
+		}
+	}
+}
+
+// follow returns the path that begins with a listener, with the cluster that this leads to, and so on. It is the path of last time if that was
+// made of the same. visiting are the listeners on the way here.
+func (g *resourceGraph) resolveForwarder(name string, visiting []string) *tunnelForwarder {
+	if slices.Contains(visiting, name) {
+		cycle := append(slices.Clone(visiting), name)
+		return &tunnelForwarder{listenerName: name, err: fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(cycle, " → "))}
+	}
+	ls := g.listeners[name]
+	if ls == nil || ls.unresolvedForwarder == nil {
+		return &tunnelForwarder{listenerName: name, err: fmt.Errorf("internal listener %q does not exist, or does not forward to a tunnel", name)}
+	}
+	if t, ok := g.listenerTargets[name]; ok {
+		return t.forwarder
+	}
+	p := *ls.unresolvedForwarder
+	if p.err == nil {
+		p.err = g.resolveForwarderCluster(&p, append(visiting, name))
+	}
+	if last := ls.forwarder; last == nil || last.cluster.base != p.cluster.base || last.cluster.nextForwarder != p.cluster.nextForwarder || !equalBytes(last.cluster.rawAssignment, p.cluster.rawAssignment) ||
+		fmt.Sprint(last.err) != fmt.Sprint(p.err) {
+		ls.forwarder = &p
+	}
+	return ls.forwarder
+}
+
+// lead looks up the cluster that a path names, and where the path goes from there.
+func (g *resourceGraph) resolveForwarderCluster(p *tunnelForwarder, visiting []string) error {
+	to := &p.cluster
+	res, ok := g.res.Clusters[to.name]
+	if !ok {
+		return fmt.Errorf("listener %q: cluster %q does not exist", p.listenerName, to.name)
+	}
+	b := g.updateClusterBase(to.name, res).base
+	to.base = b
+	cla := b.inlineAssignment
+	if b.edsName != "" {
+		e, ok := g.res.Endpoints[b.edsName]
+		if to.rawAssignment = e.Raw; !ok {
+			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
+		}
+		var err error
+		if cla, err = decodeResource(e, &endpointv3.ClusterLoadAssignment{}); err != nil {
+			return fmt.Errorf("endpoints of cluster %q: %w", to.name, err)
+		}
+	}
+	if b.template.ConfigErr != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, b.template.ConfigErr)
+	}
+	if b.discoveryType == clusterv3.Cluster_ORIGINAL_DST {
+		to.socket = b.defaultSocket
+		return nil
+	}
+	lb, err := onlyEndpoint(cla)
+	if err != nil {
+		return fmt.Errorf("cluster %q: %w", to.name, err)
+	}
+	to.socket = b.socketForEndpoint(lb)
+	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
+	case *corev3.Address_EnvoyInternalAddress:
+		next := a.EnvoyInternalAddress.GetServerListenerName()
+		to.nextForwarder, to.nextMetadata = g.resolveForwarder(next, visiting), lb.GetMetadata()
+	case *corev3.Address_SocketAddress:
+		if err := checkSocketAddress(a.SocketAddress, false); err != nil {
+			return fmt.Errorf("cluster %q: %w", to.name, err)
+		}
+		to.dialAddr = socketKey(a.SocketAddress)
+	default:
+		return fmt.Errorf("cluster %q: endpoint has no reachable address", to.name)
+	}
+	return nil
+}
+
+// onlyEndpoint returns the endpoint of a path's cluster: there is nobody to balance load within a path.
+func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint, error) {
+	var all []*endpointv3.LbEndpoint
+	for _, loc := range cla.GetEndpoints() {
+		all = append(all, loc.GetLbEndpoints()...)
+	}
+	if len(all) != 1 {
+		return nil, fmt.Errorf("found %d endpoints, but a cluster that an internal listener tunnels to must have exactly one; check any EnvoyFilter that patches it", len(all))
+	}
+	return all[0], nil
+}

@@ -1,0 +1,234 @@
+package config
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
+)
+
+// lastGood returns the report's one part that is held back.
+func requireLastGood(t *testing.T, r *Report) UnappliedResource {
+	t.Helper()
+	if len(r.Unapplied) != 1 || !r.Unapplied[0].UsesLastGood || r.Unapplied[0].Reason == "" {
+		t.Fatalf("behind: %+v", r.Unapplied)
+	}
+	return r.Unapplied[0]
+}
+
+// A cluster that cannot be honoured stays as it was, and gets new endpoints even so.
+func TestUnsupportedClusterKeepsLastGoodVersion(t *testing.T) {
+	c, res := New(fakeOptions()), loadSamples(t)
+	good, _ := c.Compile(res)
+	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		m.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{ClusterType: &clusterv3.Cluster_CustomClusterType{Name: "typo"}}
+	})
+	editResource(t, res.Endpoints, hello5000, &endpointv3.ClusterLoadAssignment{}, func(m *endpointv3.ClusterLoadAssignment) {
+		m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
+	})
+	p, report := c.Compile(res)
+	if x := p.Clusters[hello5000]; x.ConfigErr != nil || c.clusters[hello5000].base.discoveryType != clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
+		t.Errorf("%+v", x)
+	}
+	if b := requireLastGood(t, report); b.TypeURL != TypeCluster || b.Name != hello5000 {
+		t.Errorf("%+v", b)
+	}
+	delete(res.Clusters, hello5000)
+	if p, report = c.Compile(res); p.Clusters[hello5000] != nil || len(report.Unapplied) > 0 {
+		t.Error("a cluster that is deleted stays")
+	}
+}
+
+// A cluster whose newest version needs a secret that is missing stays as it was until the secret comes.
+func TestClusterWaitsForItsSecret(t *testing.T) {
+	available := false
+	o := fakeOptions()
+	o.CheckSecret = func(name string) error {
+		if name == "file-root:/missing.pem" && !available {
+			return errors.New("no such file")
+		}
+		return nil
+	}
+	c, res := New(o), loadSamples(t)
+	c.Compile(res)
+	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		tls := &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+			CommonTlsContext: &tlsv3.CommonTlsContext{ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
+				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "file-root:/missing.pem"}}}})}}
+		m.TransportSocketMatches = append(m.TransportSocketMatches, &clusterv3.Cluster_TransportSocketMatch{Name: "new", TransportSocket: tls})
+	})
+	p, report := c.CompileChanged(res, Changes{TypeCluster: {hello5000}}), c.Report()
+	checkFaultsComplete(t, c)
+	if b := requireLastGood(t, report); !strings.Contains(b.Reason, "missing.pem") || p.Clusters[hello5000].ConfigErr != nil {
+		t.Errorf("%+v", b)
+	}
+	if !slices.ContainsFunc(c.SecretNames(), func(s SecretRef) bool { return s.Name == "file-root:/missing.pem" }) {
+		t.Error("nobody asks for the secret")
+	}
+	held := p.Clusters[hello5000]
+	if p = c.CompileChanged(res, Changes{}); p.Clusters[hello5000] != held {
+		t.Error("it is compiled again though nothing has come")
+	}
+	available = true
+	p, report = c.CompileChanged(res, Changes{}), c.Report()
+	checkFaultsComplete(t, c)
+	// The endpoints' part of it is bad in another way: this TLS context takes the place of the one that tells the tunnel where to go.
+	if slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) || p.Clusters[hello5000] == held {
+		t.Errorf("the secret has come: %+v", report.Unapplied)
+	}
+}
+
+// An option of a listener that cannot be honoured could refuse connections: it holds for all that the listener serves, also where another one served
+// before. istiod is told.
+func TestUnsupportedListenerFailsClosed(t *testing.T) {
+	typo := &listenerv3.ListenerFilter{Name: "typo", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+	for _, name := range []string{"main_internal", "connect_terminate", "connect_originate"} {
+		c, res := New(fakeOptions()), loadSamples(t)
+		c.Compile(res)
+		editResource(t, res.Listeners, name, &listenerv3.Listener{}, func(l *listenerv3.Listener) { l.ListenerFilters = append(l.ListenerFilters, typo) })
+		p, report := c.Compile(res)
+		fresh, _ := New(fakeOptions()).Compile(res)
+		if got, want := dumpConfig(p), dumpConfig(fresh); got != want {
+			t.Errorf("%s: a waypoint that starts now gives something else: %s", name, firstDifference(want, got))
+		}
+		if !slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool {
+			return b.Name == name && b.NotifyIstiod && !b.UsesLastGood && strings.Contains(b.Reason, "typo")
+		}) {
+			t.Errorf("%s: %+v", name, report.Unapplied)
+		}
+	}
+}
+
+// The cluster at the end of a tunnel is not asked for by name: when its secret comes, the endpoints behind the tunnel follow.
+func TestTunnelWaitsForItsSecret(t *testing.T) {
+	available := false
+	o := fakeOptions()
+	o.CheckSecret = func(name string) error {
+		if name == "new-root" && !available {
+			return errors.New("it has not come")
+		}
+		return nil
+	}
+	c, res := New(o), loadSamples(t)
+	c.Compile(res)
+	editResource(t, res.Clusters, "connect_originate", &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		m.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t, &tlsv3.UpstreamTlsContext{
+			CommonTlsContext: &tlsv3.CommonTlsContext{ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
+				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}}}})}}
+	})
+	trusts := func(p *compiled.Config) []string {
+		for _, h := range p.Clusters[hello5000].Endpoints[0].Hops {
+			if h.TLS != nil {
+				return tlsSecretNames(h.TLS.Context)
+			}
+		}
+		return nil
+	}
+	p := c.CompileChanged(res, Changes{TypeCluster: {"connect_originate"}})
+	if got := trusts(p); slices.Contains(got, "new-root") || len(got) == 0 {
+		t.Errorf("before the secret is there, the tunnel needs %v", got)
+	}
+	available = true
+	if p = c.CompileChanged(res, Changes{}); !slices.Equal(trusts(p), []string{"new-root"}) {
+		t.Errorf("the secret has come, and the tunnel needs %v", trusts(p))
+	}
+}
+
+// originate makes a cluster of the samples speak TLS that needs a client certificate.
+func setClientCertificate(t *testing.T, res Resources, certificate string) {
+	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		inner := mustAny(t, &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
+			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{{Name: certificate}},
+			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
+				TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: "root"}}}}}})
+		m.TransportSocket = &corev3.TransportSocket{Name: "internal_upstream", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: mustAny(t,
+			&internalv3.InternalUpstreamTransport{
+				PassthroughMetadata: []*internalv3.InternalUpstreamTransport_MetadataValueSource{{
+					Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}, Name: "envoy.filters.listener.original_dst"}},
+				TransportSocket: &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: inner}}})}}
+	})
+}
+
+// asks is what the last hop to the cluster's endpoints asks for by name; nil: it is plain text.
+func lastHopSecrets(p *compiled.Config) []string {
+	hops := p.Clusters[hello5000].Endpoints[0].Hops
+	if t := hops[len(hops)-1].TLS; t != nil {
+		return tlsSecretNames(t.Context)
+	}
+	return nil
+}
+
+// What protects the way to endpoints is held back for its secret as long as Envoy would wait for that, and no longer. Where only the certificate changes
+// that this proxy shows, the old one does.
+func TestSecretWaitTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := fakeOptions()
+		o.CheckSecret = func(name string) error {
+			if strings.HasPrefix(name, "missing") {
+				return errors.New("it has not come")
+			}
+			return nil
+		}
+		c, res := New(o), loadSamples(t)
+		c.Compile(res)
+		push := func() *compiled.Config {
+			p := c.CompileChanged(res, Changes{TypeCluster: {hello5000}})
+			return p
+		}
+		setClientCertificate(t, res, "missing")
+		if got := lastHopSecrets(push()); got != nil {
+			t.Errorf("at once: %v", got)
+		}
+		wait := time.Until(c.NextDeadline())
+		time.Sleep(wait / 2)
+		setClientCertificate(t, res, "missing too") // does not begin the wait anew
+		push()
+		if time.Sleep(wait / 2); !c.NextDeadline().Equal(time.Now()) {
+			t.Errorf("the wait ends in %v", time.Until(c.NextDeadline()))
+		}
+		if p := c.CompileChanged(res, Changes{}); !slices.Equal(lastHopSecrets(p), []string{"missing too"}) || wait != secretWaitTimeout {
+			t.Errorf("after %v: %v", wait, lastHopSecrets(p))
+		}
+		if !c.NextDeadline().IsZero() {
+			t.Error("something still waits")
+		}
+		setClientCertificate(t, res, "there")
+		push()
+		setClientCertificate(t, res, "missing")
+		if got := lastHopSecrets(push()); !slices.Equal(got, []string{"there"}) || !c.NextDeadline().IsZero() {
+			t.Errorf("another certificate of ours is missing: %v until %v", got, c.NextDeadline())
+		}
+	})
+}
+
+// A cluster that cannot be honoured stays as it was, but for what protects the way to its endpoints.
+func TestLastGoodClusterUsesNewestTLS(t *testing.T) {
+	c, res := New(fakeOptions()), loadSamples(t)
+	c.Compile(res)
+	setClientCertificate(t, res, "there")
+	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		m.Filters = []*clusterv3.Filter{{Name: "unknown", TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+	})
+	p, report := c.Compile(res)
+	if requireLastGood(t, report); !slices.Equal(lastHopSecrets(p), []string{"there"}) || p.Clusters[hello5000].ConfigErr != nil {
+		t.Errorf("%v, refused %v", lastHopSecrets(p), p.Clusters[hello5000].ConfigErr)
+	}
+	editResource(t, res.Clusters, hello5000, &clusterv3.Cluster{}, func(m *clusterv3.Cluster) {
+		m.TransportSocket = &corev3.TransportSocket{Name: "odd", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: emptyTypedStruct(t, "example.com.Typo")}}
+	})
+	if p, _ = c.Compile(res); p.Clusters[hello5000].ConfigErr == nil {
+		t.Error("nobody knows what the endpoints are to be spoken to with, and yet they are")
+	}
+}

@@ -1,0 +1,268 @@
+package config
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	matchersv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+)
+
+// pushed is a listener whose chains are edited between pushes, as istiod's are.
+type pushSimulator struct {
+	t        *testing.T
+	compiler *Compiler
+	checker  *Checker
+	res      Resources
+}
+
+func newPushSimulator(t *testing.T) *pushSimulator {
+	return &pushSimulator{t, New(fakeOptions()), NewChecker(), loadSamples(t)}
+}
+
+// edit changes the connection manager of a chain of main_internal.
+func (p *pushSimulator) editManager(chain string, change func(*hcmv3.HttpConnectionManager)) {
+	p.t.Helper()
+	found := false
+	editResource(p.t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+		for _, fc := range l.FilterChains {
+			f := fc.Filters[len(fc.Filters)-1]
+			m := &hcmv3.HttpConnectionManager{}
+			if fc.GetName() != chain || f.GetTypedConfig().UnmarshalTo(m) != nil {
+				continue
+			}
+			found = true
+			change(m)
+			f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: mustAny(p.t, m)}
+		}
+	})
+	if !found {
+		p.t.Fatalf("there is no chain %s for HTTP", chain)
+	}
+}
+
+// compile is what a push does: check, then compile.
+func (p *pushSimulator) compile() (map[string]*compiled.Chain, *Report) {
+	p.t.Helper()
+	for name, r := range p.res.Listeners {
+		accepted, problems := p.checker.Accept(TypeListener, name, r, Resource{})
+		if len(problems) > 0 {
+			p.t.Fatal(problems)
+		}
+		p.res.Listeners[name] = accepted
+	}
+	prog, report := p.compiler.Compile(p.res)
+	checkFaultsComplete(p.t, p.compiler)
+	return chainsByName(prog), report
+}
+
+func newHTTPFilter(t *testing.T, name string, config *anypb.Any) *hcmv3.HttpFilter {
+	t.Helper()
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: config}}
+}
+
+func newDenyFilter(t *testing.T, name string, principal *rbacv3.Principal) *hcmv3.HttpFilter {
+	t.Helper()
+	return newHTTPFilter(t, name, mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{
+		name: {Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{principal}},
+	}}}))
+}
+
+var anyPrincipal = &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
+
+// first puts filters before all others.
+func prependFilters(fs ...*hcmv3.HttpFilter) func(*hcmv3.HttpConnectionManager) {
+	return func(m *hcmv3.HttpConnectionManager) { m.HttpFilters = append(fs, m.HttpFilters...) }
+}
+
+// firstRoutes puts routes before all others.
+func prependRoutes(rs ...*routev3.Route) func(*hcmv3.HttpConnectionManager) {
+	return func(m *hcmv3.HttpConnectionManager) {
+		v := m.GetRouteConfig().GetVirtualHosts()[0]
+		v.Routes = append(slices.Clone(rs), v.Routes...)
+	}
+}
+
+func directResponseRoute(path string, status uint32) *routev3.Route {
+	return &routev3.Route{
+		Name: "answers", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: path}},
+		Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
+	}
+}
+
+var invalidRegexMatch = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matchersv3.RegexMatcher{Regex: "/(("}}}
+
+// mistyped is a route to hello5000 whose regular expression is none.
+func invalidRegexRoute(change ...func(*routev3.Route)) *routev3.Route {
+	r := &routev3.Route{Name: "mistyped", Match: invalidRegexMatch, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: hello5000}}}}
+	for _, c := range change {
+		c(r)
+	}
+	return r
+}
+
+// TestPushGivesWhatAFreshWaypointGives reads as the promise: whatever served before, a push comes to what a waypoint makes of it that starts with it.
+// A filter that is not known to be harmless refuses its service, a route that cannot be honoured what comes to it. Everybody else gets what is new, and
+// istiod is told.
+func TestPushMatchesFreshWaypoint(t *testing.T) {
+	typo := newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo"))
+	const none, some, all = "nobody is served", "a route refuses", "all are served"
+	for name, x := range map[string]struct {
+		serves string
+		change func(*hcmv3.HttpConnectionManager)
+	}{
+		"an unknown filter":       {none, prependFilters(typo)},
+		"passwords":               {none, prependFilters(newHTTPFilter(t, "basic", emptyTypedStruct(t, "envoy.extensions.filters.http.basic_auth.v3.BasicAuth")))},
+		"an external processor":   {none, prependFilters(newHTTPFilter(t, "ext", emptyTypedStruct(t, "envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")))},
+		"policy without its rest": {none, prependFilters(typo, newDenyFilter(t, "new", anyPrincipal))},
+		"a policy that is none":   {none, prependFilters(newHTTPFilter(t, "broken", mustAny(t, &httprbacv3.RBAC{Rules: &rbacv3.RBAC{}})))},
+		"a refusal beside a route that is not supported": {some, prependRoutes(directResponseRoute("/secret", 403), &routev3.Route{
+			Name: "odd", Match: &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/odd"}},
+			Action: &routev3.Route_FilterAction{FilterAction: &routev3.FilterAction{}},
+		})},
+		"a filter that decides nothing":  {all, prependFilters(newHTTPFilter(t, "inert", emptyTypedStruct(t, "envoy.extensions.filters.http.grpc_stats.v3.FilterConfig")))},
+		"an option that decides nothing": {all, func(m *hcmv3.HttpConnectionManager) { m.Via = "new" }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPushSimulator(t)
+			p.compile()
+			p.editManager(hello5000, x.change)
+			other := "inbound-vip|7000|http|helloworld.default.svc.cluster.local"
+			p.editManager(other, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
+			chains, report := p.compile()
+			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
+			fresh.compile()
+			if got, want := dumpConfig(p.compiler.latest), dumpConfig(fresh.compiler.latest); got != want {
+				t.Error("a waypoint that starts now gives something else: " + firstDifference(want, got))
+			}
+			serves := all
+			switch {
+			case chains[hello5000].ConfigErr != nil:
+				serves = none
+			case len(report.Unapplied) > 0:
+				serves = some
+			}
+			if serves != x.serves {
+				t.Errorf("%s, want that %s: %+v", serves, x.serves, report.Unapplied)
+			}
+			if serves != all {
+				if b := report.Unapplied; len(b) != 1 || b[0].UsesLastGood || !b[0].NotifyIstiod || !strings.Contains(b[0].Resource, hello5000) || b[0].Reason == "" {
+					t.Errorf("the report has %+v", b)
+				}
+			}
+			if chains[other].HTTP.ServerName != "new" {
+				t.Error("another service is held back")
+			}
+			p.res = loadSamples(t)
+			if chains, report = p.compile(); chains[hello5000].ConfigErr != nil || len(report.Unapplied) > 0 {
+				t.Errorf("it is taken back, and still %+v", report.Unapplied)
+			}
+		})
+	}
+}
+
+// A route whose regular expression has a typing error takes nothing down that works, and lets nobody through: the routes from before serve on, beside
+// new ones that refuse and under new policy. Where more has changed the service refuses, as a waypoint does that starts with it.
+func TestInvalidRouteKeepsLastGoodRoutes(t *testing.T) {
+	replaced := func(m *hcmv3.HttpConnectionManager) {
+		m.GetRouteConfig().VirtualHosts[0].Routes[0].Match = invalidRegexMatch
+	}
+	both := func(changes ...func(*hcmv3.HttpConnectionManager)) func(*hcmv3.HttpConnectionManager) {
+		return func(m *hcmv3.HttpConnectionManager) {
+			for _, c := range changes {
+				c(m)
+			}
+		}
+	}
+	for name, x := range map[string]struct {
+		change     func(*hcmv3.HttpConnectionManager)
+		equivalent func(*hcmv3.HttpConnectionManager) // serves as if this had been pushed; nil: it refuses
+	}{
+		"a new route":              {prependRoutes(invalidRegexRoute()), both()},
+		"a route from before":      {replaced, both()},
+		"beside a refusal":         {prependRoutes(invalidRegexRoute(), directResponseRoute("/secret", 403)), prependRoutes(directResponseRoute("/secret", 403))},
+		"beside new policy":        {both(replaced, prependFilters(newDenyFilter(t, "new", anyPrincipal))), prependFilters(newDenyFilter(t, "new", anyPrincipal))},
+		"beside an unknown filter": {both(replaced, prependFilters(newHTTPFilter(t, "typo", emptyTypedStruct(t, "example.com.Typo")))), nil},
+		"beside another mistake":   {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.StatPrefix = "" }), nil},
+		"beside a new way in":      {prependRoutes(invalidRegexRoute(), invalidRegexRoute(func(r *routev3.Route) { r.Match = directResponseRoute("/x", 0).Match })), nil},
+		"where a route has gone":   {both(prependRoutes(invalidRegexRoute()), func(m *hcmv3.HttpConnectionManager) { v := m.GetRouteConfig().VirtualHosts[0]; v.Routes = v.Routes[:1] }), nil},
+		"it has policy of its own": {prependRoutes(invalidRegexRoute(func(r *routev3.Route) {
+			r.TypedPerFilterConfig = map[string]*anypb.Any{"x": mustAny(t, &httprbacv3.RBACPerRoute{})}
+		})), nil},
+		"it would go to a subset":     {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.GetRoute().MetadataMatch = &corev3.Metadata{} })), nil},
+		"it has a rate limit":         {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.GetRoute().RateLimits = []*routev3.RateLimit{{}} })), nil},
+		"it would refuse":             {prependRoutes(invalidRegexRoute(func(r *routev3.Route) { r.Action = directResponseRoute("", 403).Action })), nil},
+		"beside other hosts' routing": {both(replaced, func(m *hcmv3.HttpConnectionManager) { m.GetRouteConfig().VirtualHosts[0].Domains = []string{"other"} }), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			p := newPushSimulator(t)
+			p.compile()
+			p.editManager(hello5000, x.change)
+			chains, report := p.compile()
+			if len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood != (x.equivalent != nil) || !report.Unapplied[0].NotifyIstiod {
+				t.Errorf("the report has %+v", report.Unapplied)
+			}
+			if x.equivalent == nil {
+				if chains[hello5000].ConfigErr == nil {
+					t.Error("it serves")
+				}
+			} else {
+				want := newPushSimulator(t)
+				want.editManager(hello5000, x.equivalent)
+				want.compile()
+				if got, want := dumpConfig(p.compiler.latest), dumpConfig(want.compiler.latest); got != want {
+					t.Error(firstDifference(want, got))
+				}
+				held := chains[hello5000]
+				p.editManager("inbound-vip|7000|http|helloworld.default.svc.cluster.local", func(m *hcmv3.HttpConnectionManager) { m.ServerName = "new" })
+				if chains, _ = p.compile(); chains[hello5000] != held {
+					t.Error("a push that is about others changes it")
+				}
+				p.editManager(hello5000, func(m *hcmv3.HttpConnectionManager) { m.ServerName = "newer" })
+				if chains, _ = p.compile(); chains[hello5000].ConfigErr != nil || chains[hello5000].HTTP.ServerName != "newer" {
+					t.Error("the next push with the same mistake takes it down, or is not in force")
+				}
+			}
+			fresh := &pushSimulator{t, New(fakeOptions()), NewChecker(), p.res}
+			if chains, report := fresh.compile(); chains[hello5000].ConfigErr == nil || len(report.Unapplied) != 1 || report.Unapplied[0].UsesLastGood {
+				t.Errorf("a new replica serves it: %+v", report.Unapplied)
+			}
+			p.res = loadSamples(t)
+			if chains, report := p.compile(); chains[hello5000].ConfigErr != nil || len(report.Unapplied) > 0 {
+				t.Errorf("the mistake is taken back, and still %+v", report.Unapplied)
+			}
+		})
+	}
+}
+
+// What a service had is forgotten with the service: one that comes again with a mistake never was good.
+func TestDeletedChainForgetsLastGoodRoutes(t *testing.T) {
+	p := newPushSimulator(t)
+	p.compile()
+	p.editManager(hello5000, prependRoutes(invalidRegexRoute()))
+	broken := p.res.Listeners["main_internal"]
+	if chains, _ := p.compile(); chains[hello5000].ConfigErr != nil {
+		t.Fatal("nothing is held")
+	}
+	editResource(t, p.res.Listeners, "main_internal", &listenerv3.Listener{}, func(l *listenerv3.Listener) {
+		l.FilterChains = slices.DeleteFunc(l.FilterChains, func(fc *listenerv3.FilterChain) bool { return fc.GetName() == hello5000 })
+	})
+	if _, report := p.compile(); slices.ContainsFunc(report.Unapplied, func(b UnappliedResource) bool { return b.UsesLastGood }) {
+		t.Errorf("it is still there: %+v", report.Unapplied)
+	}
+	p.res.Listeners["main_internal"] = broken
+	if chains, _ := p.compile(); chains[hello5000].ConfigErr == nil {
+		t.Error("a chain that was deleted serves again")
+	}
+}

@@ -1,0 +1,110 @@
+package config
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3" // to decode it
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"   // to decode it
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"  // to decode it
+)
+
+// The listener filters that exist here, by the type of their configuration.
+const (
+	typeOriginalDst   = "envoy.extensions.filters.listener.original_dst.v3.OriginalDst"
+	typeHTTPInspector = "envoy.extensions.filters.listener.http_inspector.v3.HttpInspector"
+	typeTLSInspector  = "envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector"
+	typeRawBuffer     = "envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer"
+)
+
+func (d *anyDecoder) compileListenerFilter(out *compiled.InternalListener, f *listenerv3.ListenerFilter) error {
+	if f.GetConfigDiscovery() != nil {
+		return fmt.Errorf("config_discovery is not supported for listener filters")
+	}
+	e, err := d.unpack(f.GetTypedConfig())
+	if err != nil {
+		return err
+	}
+	off, err := disabledPorts(f.GetFilterDisabled())
+	if err != nil {
+		return fmt.Errorf("filter_disabled: %w", err)
+	}
+	switch e.Type {
+	case typeOriginalDst:
+		if len(off) > 0 {
+			return fmt.Errorf("filter_disabled: the original destination filter cannot be disabled for individual ports")
+		}
+		out.RestoresOriginalDst = true
+	case typeHTTPInspector:
+		out.HTTPInspector, out.HTTPInspectorDisabled = true, off
+	case typeTLSInspector:
+		out.TLSInspector, out.TLSInspectorDisabled = true, off
+	default:
+		return fmt.Errorf("%s is not supported", e.Type)
+	}
+	return nil
+}
+
+const numPorts = 1 << 16
+
+// disabledPorts turns a predicate over destination ports into the set of ports for which it holds. That changes only where a range begins or ends.
+func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
+	if p == nil {
+		return nil, nil
+	}
+	edges := []int32{0, numPorts}
+	if _, err = evalPortPredicate(p, 0, &edges); err != nil {
+		return nil, err
+	}
+	slices.Sort(edges)
+	for i, from := range edges[:len(edges)-1] {
+		to := edges[i+1]
+		matched, _ := evalPortPredicate(p, from, nil)
+		switch n := len(out); {
+		case !matched || from == to:
+		case n > 0 && out[n-1].To == uint32(from):
+			out[n-1].To = uint32(to)
+		default:
+			out = append(out, compiled.PortRange{From: uint32(from), To: uint32(to)})
+		}
+	}
+	return out, nil
+}
+
+// holds tells whether a predicate is true of a port. It adds the ends of all ranges to edges, unless that is nil.
+func evalPortPredicate(p *listenerv3.ListenerFilterChainMatchPredicate, port int32, edges *[]int32) (bool, error) {
+	count := func(rules []*listenerv3.ListenerFilterChainMatchPredicate) (n int, err error) {
+		for _, r := range rules {
+			matched, failed := evalPortPredicate(r, port, edges)
+			if err = cmp.Or(err, failed); matched {
+				n++
+			}
+		}
+		return n, err
+	}
+	switch r := p.GetRule().(type) {
+	case *listenerv3.ListenerFilterChainMatchPredicate_AnyMatch:
+		return r.AnyMatch, nil
+	case *listenerv3.ListenerFilterChainMatchPredicate_DestinationPortRange:
+		from, to := r.DestinationPortRange.GetStart(), r.DestinationPortRange.GetEnd()
+		if edges != nil {
+			*edges = append(*edges, min(max(from, 0), numPorts), min(max(to, 0), numPorts))
+		}
+		return from <= port && port < to, nil
+	case *listenerv3.ListenerFilterChainMatchPredicate_NotMatch:
+		matched, err := evalPortPredicate(r.NotMatch, port, edges)
+		return !matched, err
+	case *listenerv3.ListenerFilterChainMatchPredicate_OrMatch:
+		n, err := count(r.OrMatch.GetRules())
+		return n > 0, err
+	case *listenerv3.ListenerFilterChainMatchPredicate_AndMatch:
+		n, err := count(r.AndMatch.GetRules())
+		return n == len(r.AndMatch.GetRules()), err
+	}
+	return false, errors.New("unknown rule type")
+}

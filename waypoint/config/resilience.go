@@ -1,0 +1,62 @@
+package config
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// circuitBreakers reads the thresholds of default priority; no route of a waypoint has the other.
+func compileCircuitBreakers(c *clusterv3.CircuitBreakers) compiled.CircuitBreakers {
+	out := compiled.CircuitBreakers{MaxConnections: 1024, MaxPending: 1024, MaxRequests: 1024, MaxRetries: 3} // Envoy's defaults
+	for _, t := range c.GetThresholds() {
+		if t.GetPriority() != corev3.RoutingPriority_DEFAULT {
+			continue
+		}
+		out.MaxConnections = xdsvalue.Or(t.GetMaxConnections(), out.MaxConnections)
+		out.MaxPending = xdsvalue.Or(t.GetMaxPendingRequests(), out.MaxPending)
+		out.MaxRequests = xdsvalue.Or(t.GetMaxRequests(), out.MaxRequests)
+		out.MaxRetries = xdsvalue.Or(t.GetMaxRetries(), out.MaxRetries)
+		if b := t.GetRetryBudget(); b != nil {
+			out.RetryBudget = &compiled.RetryBudget{Percent: xdsvalue.Or(b.GetBudgetPercent(), 20), MinConcurrency: xdsvalue.Or(b.GetMinRetryConcurrency(), 3)}
+		}
+		break // Envoy takes the first of a priority
+	}
+	return out
+}
+
+// outlierDetection fills in Envoy's defaults: the message counts even if it is empty.
+func compileOutlierDetection(o *clusterv3.OutlierDetection) *compiled.OutlierDetection {
+	if o == nil {
+		return nil
+	}
+	out := &compiled.OutlierDetection{
+		Consecutive5xx:                xdsvalue.Or(o.GetConsecutive_5Xx(), 5),
+		EnforceConsecutive5xx:         xdsvalue.Or(o.GetEnforcingConsecutive_5Xx(), 100),
+		ConsecutiveGatewayFailure:     xdsvalue.Or(o.GetConsecutiveGatewayFailure(), 5),
+		EnforceGatewayFailure:         xdsvalue.Or(o.GetEnforcingConsecutiveGatewayFailure(), 0),
+		SplitLocalOrigin:              o.GetSplitExternalLocalOriginErrors(),
+		ConsecutiveLocalOriginFailure: xdsvalue.Or(o.GetConsecutiveLocalOriginFailure(), 5),
+		EnforceLocalOrigin:            xdsvalue.Or(o.GetEnforcingConsecutiveLocalOriginFailure(), 100),
+		Interval:                      xdsvalue.Duration(o.GetInterval(), 10*time.Second),
+		BaseEjectionTime:              xdsvalue.Duration(o.GetBaseEjectionTime(), 30*time.Second),
+		MaxEjectionPercent:            xdsvalue.Or(o.GetMaxEjectionPercent(), 10),
+		LimitsUnresponsive:            o.GetMaxEjectionPercent() != nil,
+	}
+	if enforce, local := o.GetEnforcingFailurePercentage().GetValue(), o.GetEnforcingFailurePercentageLocalOrigin().GetValue(); enforce+local > 0 {
+		out.FailurePercentage = &compiled.FailurePercentage{
+			Threshold:    xdsvalue.Or(o.GetFailurePercentageThreshold(), 85),
+			MinRequests:  xdsvalue.Or(o.GetFailurePercentageRequestVolume(), 50),
+			MinHosts:     xdsvalue.Or(o.GetFailurePercentageMinimumHosts(), 5),
+			Enforce:      enforce,
+			EnforceLocal: local,
+		}
+	}
+	// Envoy: max_ejection_time is 300 s, or base_ejection_time if that is longer.
+	out.MaxEjectionTime = xdsvalue.Duration(o.GetMaxEjectionTime(), max(300*time.Second, out.BaseEjectionTime))
+	return out
+}

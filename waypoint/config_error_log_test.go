@@ -1,0 +1,53 @@
+package waypoint_test
+
+import (
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// A mistake that costs a column of a log, and one that costs a port its traffic, are named in the proxy's own log: once, and not again with each
+// push.
+func TestConfigErrorsAreLoggedOnce(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "log")
+	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, "%NO_SUCH%\n")}
+		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
+		testutil.NoError(t, err)
+		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none}})
+	}))
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	before := m.server.Report()
+	m.setEndpoints(httpCluster, podV2+":5000")
+	testutil.Eventually(t, "the push is in force", func() error {
+		if m.server.Report() == before {
+			return fmt.Errorf("it is not")
+		}
+		return nil
+	})
+	for _, want := range []string{"operator %NO_SUCH% prints nothing", "grpc_service or http_service is required"} {
+		testutil.Eventually(t, "the log says it once", func() error {
+			if n := strings.Count(log.String(), want); n != 1 {
+				return fmt.Errorf("%q is there %d times in\n%s", want, n, log.String())
+			}
+			return nil
+		})
+	}
+}

@@ -1,0 +1,226 @@
+package waypoint_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// node is a client's ztunnel: it keeps one connection to the waypoint for as long as that takes new tunnels, and then chooses a
+// replica anew. What it has sent it does not send again.
+type fakeZtunnel struct {
+	replicas []*testMesh
+
+	mu        sync.Mutex
+	current   *hboneClient
+	dialCount int
+}
+
+func (n *fakeZtunnel) currentClient() *hboneClient {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.current == nil || !n.current.conn.CanOpen() {
+		n.current = n.replicas[n.dialCount%len(n.replicas)].newClient("sleep")
+		n.dialCount++
+	}
+	return n.current
+}
+
+// tunnel opens a tunnel. A connection may have learnt since it was chosen that it takes no more: then nothing was sent.
+func (n *fakeZtunnel) openTunnel() (net.Conn, error) {
+	for {
+		c, err := n.currentClient().openTunnel(httpVIP)
+		if !errors.Is(err, h2.ErrGoAway) && !errors.Is(err, h2.ErrClosed) {
+			return c, err
+		}
+	}
+}
+
+func (n *fakeZtunnel) httpClient() *http.Client {
+	return &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
+		DialContext: func(context.Context, string, string) (net.Conn, error) { return n.openTunnel() }, DisableKeepAlives: true,
+	}}
+}
+
+// One client whose connections are worn out again and again loses nothing, neither small requests nor a long one that has seen many
+// of them end; and two replicas share its load, although it never has more than one connection that it uses.
+func TestConnectionRotationSpreadsLoad(t *testing.T) {
+	for name, life := range map[string]compiled.ConnectionLifetime{
+		"by number": {MaxRequests: 20, Jitter: 50},
+		"by age":    {Duration: 50 * time.Millisecond, Jitter: 50},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n := &fakeZtunnel{}
+			release := make(chan struct{})
+			var served [2]atomic.Int64
+			for i := range served {
+				m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+				m.connLifetime = life
+				m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					served[i].Add(1)
+					if r.URL.Path == "/hello/long" {
+						w.WriteHeader(http.StatusOK)
+						_ = http.NewResponseController(w).Flush() // the client sees what fails
+						<-release
+					}
+					fmt.Fprint(w, "done")
+				})))
+				m.setEndpoints(httpCluster, podV1+":5000")
+				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				n.replicas = append(n.replicas, m)
+			}
+			long, err := n.httpClient().Get("http://helloworld:5000/hello/long")
+			testutil.NoError(t, err)
+
+			requests, rotations := int64(1000), 20
+			if testing.Short() {
+				requests = 200
+			}
+			var done atomic.Int64
+			const clients = 8
+			failed := make(chan error, clients)
+			for range clients {
+				go func() {
+					failed <- func() error {
+						c := n.httpClient()
+						for done.Add(1) <= requests || n.connectionCount() < rotations {
+							resp, err := c.Get("http://helloworld:5000/hello")
+							if err != nil {
+								return err
+							}
+							body, err := io.ReadAll(resp.Body)
+							if err := errors.Join(err, resp.Body.Close()); err != nil || resp.StatusCode != http.StatusOK || string(body) != "done" {
+								return fmt.Errorf("%d %q %w", resp.StatusCode, body, err)
+							}
+						}
+						return nil
+					}()
+				}()
+			}
+			for range clients {
+				if err := <-failed; err != nil {
+					t.Errorf("after %d requests and %d connections: %v", done.Load(), n.connectionCount(), err)
+				}
+			}
+			close(release)
+			body, err := io.ReadAll(long.Body)
+			if err := errors.Join(err, long.Body.Close()); err != nil || string(body) != "done" {
+				t.Errorf("the long request: %q %v", body, err)
+			}
+			a, b := served[0].Load(), served[1].Load()
+			t.Logf("%d connections; the replicas have served %d and %d requests", n.connectionCount(), a, b)
+			if min(a, b) < (a+b)/5 {
+				t.Errorf("the replicas have served %d and %d requests", a, b)
+			}
+		})
+	}
+}
+
+func (n *fakeZtunnel) connectionCount() int {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dialCount
+}
+
+// Limits that xDS sets count, and those of the settings do not beside them: on the HBONE port, and on what is inside a tunnel.
+func TestConnectionLifetimeFromXDS(t *testing.T) {
+	options := func(edit func(*corev3.HttpProtocolOptions)) func(*listenerv3.Listener) {
+		return func(l *listenerv3.Listener) {
+			for _, c := range l.GetFilterChains() {
+				for _, f := range c.GetFilters() {
+					var h hcmv3.HttpConnectionManager
+					if !f.GetTypedConfig().MessageIs(&h) {
+						continue
+					}
+					testutil.NoError(t, f.GetTypedConfig().UnmarshalTo(&h))
+					if h.CommonHttpProtocolOptions == nil {
+						h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
+					}
+					edit(h.CommonHttpProtocolOptions)
+					a, err := anypb.New(&h)
+					testutil.NoError(t, err)
+					f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
+				}
+			}
+		}
+	}
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.connLifetime = compiled.ConnectionLifetime{MaxRequests: 1}
+	m.editListener("connect_terminate", options(func(o *corev3.HttpProtocolOptions) {
+		o.MaxRequestsPerConnection = wrapperspb.UInt32(5)
+	}))
+	m.editMainListener(options(func(o *corev3.HttpProtocolOptions) { o.MaxRequestsPerConnection = wrapperspb.UInt32(3) }))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+
+	get := func(c *http.Client) (closed bool, err error) {
+		resp, err := c.Get("http://helloworld:5000/hello")
+		if err != nil {
+			return false, err
+		}
+		_, err = io.Copy(io.Discard, resp.Body)
+		return resp.Close, errors.Join(err, resp.Body.Close())
+	}
+	cl := m.newClient("sleep")
+	for i := range 4 {
+		c := cl.http1Client(httpVIP)
+		for k := range 3 {
+			closed, err := get(c)
+			testutil.NoError(t, err)
+			if closed != (k == 2) {
+				t.Errorf("tunnel %d, request %d of 3: Connection: close is %t", i, k+1, closed)
+			}
+		}
+	}
+	if !cl.conn.CanOpen() {
+		t.Fatal("the connection has ended before its fifth tunnel")
+	}
+	doRequest(t, cl.http1Client(httpVIP), "GET", "http://helloworld:5000/hello", "")
+	testutil.Eventually(t, "GOAWAY after the fifth tunnel", func() error {
+		if cl.conn.CanOpen() {
+			return errNotYet
+		}
+		return nil
+	})
+
+	// By age, with jitter: the connection and what is in it.
+	aged := options(func(o *corev3.HttpProtocolOptions) {
+		o.MaxRequestsPerConnection, o.MaxConnectionDuration = nil, durationpb.New(50*time.Millisecond)
+		o.MaxConnectionDurationJitter = &typev3.Percent{Value: 10}
+	})
+	m.editListener("connect_terminate", aged)
+	m.editMainListener(aged)
+	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error { // when the new limits have come
+		cl := m.newClient("sleep")
+		c := cl.http1Client(httpVIP)
+		if _, err := get(c); err != nil { // the connection may be too old for its first tunnel already
+			return err
+		}
+		time.Sleep(60 * time.Millisecond)
+		closed, err := get(c)
+		if err == nil && (!closed || cl.conn.CanOpen()) {
+			return errNotYet
+		}
+		return err
+	})
+}

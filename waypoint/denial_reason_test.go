@@ -1,0 +1,188 @@
+package waypoint_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	filev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+// fileLog is an access_log entry that writes text to a file.
+func fileAccessLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
+	t.Helper()
+	file, err := anypb.New(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
+		LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
+			TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}}}}})
+	testutil.NoError(t, err)
+	return &accesslogv3.AccessLog{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}
+}
+
+// editTCP changes the tcp_proxy filters.
+func editTCPProxy(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		for _, c := range l.GetFilterChains() {
+			for _, f := range c.GetFilters() {
+				var p tcpv3.TcpProxy
+				if !f.GetTypedConfig().MessageIs(&p) || f.GetTypedConfig().UnmarshalTo(&p) != nil {
+					continue
+				}
+				edit(&p)
+				if a, err := anypb.New(&p); err == nil {
+					f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
+				}
+			}
+		}
+	}
+}
+
+// linesOf waits until a file has n lines.
+func waitForLines(t *testing.T, path string, n int) []string {
+	t.Helper()
+	var lines []string
+	testutil.Eventually(t, fmt.Sprint(n, " lines in ", path), func() error {
+		b, err := os.ReadFile(path)
+		lines = strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
+		if err == nil && bytes.Count(b, []byte("\n")) < n {
+			err = fmt.Errorf("%q", b)
+		}
+		return err
+	})
+	return lines
+}
+
+// safeBuffer is a buffer for several goroutines.
+type syncBuffer struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (s *syncBuffer) Write(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.b.Write(p)
+}
+
+func (s *syncBuffer) String() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.b.String()
+}
+
+// "Which policy denied this request, and why?" is answered by a line of the proxy's own log beside Istio's access log, whose format
+// nothing is added to, and by %DYNAMIC_METADATA(authz:…)% in formats that ask. For HTTP and TCP, with what a real istiod sent.
+func TestDenialReportsPolicyAndReason(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	stock, custom, timed, sessions := filepath.Join(dir, "stock"), filepath.Join(dir, "asked"), filepath.Join(dir, "timed"), filepath.Join(dir, "tcp")
+	const times = "%COMMON_DURATION(TUNNEL_BEG:DS_RX_BEG:ns)% %COMMON_DURATION(POLICY_BEG:POLICY_END:ns)% %COMMON_DURATION(POOL_BEG:POOL_END:ns)% " +
+		"%COMMON_DURATION(US_CX_BEG:US_CX_END:ns)% %COMMON_DURATION(US_TX_BEG:US_RX_BEG:ns)% %COMMON_DURATION(US_RX_BEG:US_RX_END:ns)%\n"
+	const format = "%DYNAMIC_METADATA(authz:policy)% %DYNAMIC_METADATA(authz:rule)% %CEL(metadata.filter_metadata['authz'].result)%: %DYNAMIC_METADATA(authz:reason)%\n"
+	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, stock, istioAccessLogFormat), fileAccessLog(t, custom, format), fileAccessLog(t, timed, times)}
+	}), editTCPProxy(func(p *tcpv3.TcpProxy) {
+		p.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, sessions, "%CONNECTION_TERMINATION_DETAILS% "+format)}
+	}))
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	web := c.http1Client(httpVIP)
+	if s, _ := doRequest(t, web, http.MethodGet, "http://helloworld:5000/hello", ""); s != 200 {
+		t.Fatal(s)
+	}
+	if s, _ := doRequest(t, web, http.MethodPost, "http://helloworld:5000/hello?token=x", "abc"); s != 403 {
+		t.Fatal(s)
+	}
+	if conn, err := c.openTunnel(tcpVIP); err == nil {
+		_, _ = io.ReadAll(conn) // ends with the denial
+		_ = conn.Close()
+	}
+
+	const reason = `no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`
+	want := []string{
+		`default/allow-get 0 allowed: ALLOW policy default/allow-get rules[0] matched: method is "GET"`,
+		`none - denied: ` + reason,
+	}
+	if got := waitForLines(t, custom, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
+		t.Errorf("got\n%s", strings.Join(got, "\n"))
+	}
+	if got := waitForLines(t, stock, 2)[1]; !strings.Contains(got, `" 403 - rbac_access_denied_matched_policy[none] - "-" 0 19 `) || strings.Contains(got, "ALLOW") {
+		t.Errorf("the line in Istio's format is %s", got)
+	}
+	for i, want := range []string{`^\d+ \d+ \d+ \d+ \d+ \d+$`, `^- \d+ - - - -$`} { // the second request is on the same tunnel, and goes nowhere
+		if got := waitForLines(t, timed, 2)[i]; !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("times %s", got)
+		}
+	}
+	const tcp = `rbac_access_denied_matched_policy[none] none - denied: no ALLOW policy matched: no policy has a rule that can match`
+	if got := waitForLines(t, sessions, 1)[0]; got != tcp {
+		t.Errorf("got %s\nwant %s", got, tcp)
+	}
+	testutil.Eventually(t, "the log of denials", func() error {
+		for _, want := range []string{
+			`msg="request denied" request="POST /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="` +
+				strings.ReplaceAll(reason, `"`, `\"`) + `" destination=` + httpVIP + " request_id=",
+			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matched: no policy has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpVIP,
+		} {
+			if !strings.Contains(log.String(), want) {
+				return fmt.Errorf("no %s in\n%s", want, log.String())
+			}
+		}
+		return nil
+	})
+	if strings.Contains(log.String(), "token=x") {
+		t.Error("the log of denials has a query")
+	}
+	var b bytes.Buffer
+	testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+	for _, want := range []string{
+		`waypoint_authz_decisions_total{policy="default/allow-get",action="ALLOW",result="allowed",enforcement="enforced"} 1`,
+		`waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="enforced"} 2`,
+	} {
+		if !strings.Contains(b.String(), want+"\n") {
+			t.Errorf("no %s", want)
+		}
+	}
+}
+
+// Who wants all in one line has the reason put at its end, whatever format istiod sends.
+func TestDenialReasonAppendedToAccessLog(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "log")
+	m := newSampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.AccessLog = []*accesslogv3.AccessLog{fileAccessLog(t, path, istioAccessLogFormat)}
+	}))
+	m.logDenialReasons = true
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	web := m.newClient("sleep").http1Client(httpVIP)
+	for _, method := range []string{http.MethodGet, http.MethodPost} {
+		_, _ = doRequest(t, web, method, "http://helloworld:5000/hello", "")
+	}
+	got := waitForLines(t, path, 2)
+	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
+		!strings.HasSuffix(got[1], ` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
+		t.Errorf("got\n%s", strings.Join(got, "\n"))
+	}
+}

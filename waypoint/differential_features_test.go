@@ -1,0 +1,258 @@
+package waypoint_test
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
+	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	wasmhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	netrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	xdstype "github.com/cncf/xds/go/udpa/type/v1"
+)
+
+// partKind says what the waypoint makes of a part.
+type featureKind uint8
+
+const (
+	featureSupported   featureKind = iota
+	featureUnsupported             // it could refuse requests
+	featureIgnored                 // not honoured either, and decides nothing
+	featureInvalid                 // no Envoy would take it
+)
+
+// part is something that a configuration may have, for the HTTP port or, in front of all, for both.
+type configFeature struct {
+	name             string
+	kind             featureKind
+	editHCM          func(*hcmv3.HttpConnectionManager)
+	newNetworkFilter func() *listenerv3.Filter
+	effect           featureEffect
+}
+
+// partEffect says how adding a part affects in-flight requests.
+type featureEffect uint8
+
+const (
+	effectOther     featureEffect = iota
+	effectGuard                   // a filter that could reject requests; callCounts counts its calls
+	effectRewrite                 // a filter that changes request headers
+	effectRouteOnly               // an unsupported route, which fails closed only for its own requests
+)
+
+// withEffect returns the names of the parts that have one of the effects.
+func (s featureList) namesWithEffect(effects ...featureEffect) (names []string) {
+	for _, p := range s {
+		if slices.Contains(effects, p.effect) {
+			names = append(names, p.name)
+		}
+	}
+	return names
+}
+
+// setup is the configuration of a service: parts in the order in which they were put in.
+type featureList []*configFeature
+
+func (s featureList) String() string { return strings.Join(s.names(nil), ", ") }
+
+func (s featureList) names(exclude []featureKind) (names []string) {
+next:
+	for _, p := range s {
+		for _, k := range exclude {
+			if p.kind == k {
+				continue next
+			}
+		}
+		names = append(names, p.name)
+	}
+	return names
+}
+
+// decides names what can make a difference to an answer.
+func (s featureList) behaviorKey() string {
+	return strings.Join(s.names([]featureKind{featureIgnored, featureInvalid}), ", ")
+}
+
+func (s featureList) hasKind(kind featureKind) bool {
+	for _, p := range s {
+		if p.kind == kind {
+			return true
+		}
+	}
+	return false
+}
+
+var serviceFeatures = []configFeature{
+	{"DENY /a", featureSupported, httpFilterEdit(denyFilter(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
+		Rule: &matcherv3.PathMatcher_Path{Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}}}}}})), nil, effectOther},
+	{"DENY POST", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission(":method", "POST"))), nil, effectOther},
+	{"DENY who=one", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "one"))), nil, effectOther},
+	{"DENY who=two", featureSupported, httpFilterEdit(denyFilter(headerEqualsPermission("x-who", "two"))), nil, effectOther},
+	{"who=one", featureSupported, httpFilterEdit(setWhoHeaderFilter("one")), nil, effectRewrite},
+	{"who=two", featureSupported, httpFilterEdit(setWhoHeaderFilter("two")), nil, effectRewrite},
+	{"ext_authz", featureSupported, httpFilterEdit(extAuthzFilter()), nil, effectGuard},
+	{"first counter", featureSupported, httpFilterEdit(countingFilter("first counter")), nil, effectGuard},
+	{"second counter", featureSupported, httpFilterEdit(countingFilter("second counter")), nil, effectGuard},
+	{"merge slashes", featureSupported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes }, nil, effectOther},
+	{"403 for /b", featureSupported, routeEdit("/b", directResponseRoute(403)), nil, effectOther},
+	{"redirect of /a", featureSupported, routeEdit("/a", &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}), nil, effectOther},
+	{"403 for all", featureSupported, routeEdit("/", directResponseRoute(403)), nil, effectOther},
+	{"DENY of all connections", featureSupported, nil, networkFilterFactory(&netrbacv3.RBAC{StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: matchAllPolicies()}}), effectOther},
+
+	{"a transcoder", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, effectOther},
+	{"an external processor", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, effectOther},
+	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
+	{"OAuth", featureUnsupported, httpFilterEdit(emptyTypedStruct("envoy.extensions.filters.http.oauth2.v3.OAuth2")), nil, effectOther},
+	{"an unknown network filter", featureUnsupported, nil, networkFilterFactory(emptyTypedStruct("example.com.NetworkFilter")), effectOther},
+	{"another authority", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
+		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
+	}, nil, effectOther},
+	{"an unknown action for /odd", featureUnsupported, routeEdit("/odd", &routev3.Route{Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}}}), nil, effectRouteOnly},
+	{"a subset for /b", featureUnsupported, func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(firstHostRoutes(h)[len(firstHostRoutes(h))-1])
+		if r.GetRoute() != nil {
+			r.Match, r.GetRoute().MetadataMatch = prefixMatch("/b"), &corev3.Metadata{}
+			prependRoute(h, r)
+		}
+	}, nil, effectRouteOnly},
+
+	{"gRPC statistics", featureIgnored, httpFilterEdit(&grpcstatsv3.FilterConfig{}), nil, effectOther},
+	{"peer metadata", featureIgnored, httpFilterEdit(emptyTypedStruct("io.istio.http.peer_metadata.Config")), nil, effectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+	{"delayed close", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, effectOther},
+	{"metadata exchange", featureIgnored, nil, networkFilterFactory(emptyTypedStruct("envoy.tcp.metadataexchange.config.MetadataExchange")), effectOther},
+
+	{"a route by a regular expression that is none", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
+		prependRoute(h, &routev3.Route{Name: "mistake", Match: invalidRegexMatch, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
+			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpCluster}}}})
+	}, nil, effectOther},
+	{"such an expression in the first route", featureInvalid, func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(firstHostRoutes(h)[0])
+		r.Match = invalidRegexMatch
+		firstHostRoutes(h)[0] = r
+	}, nil, effectOther},
+}
+
+// ofConnect are parts of the port that all come in at.
+var connectFeatures = []configFeature{
+	{"DENY of tunnels to 10.97.0.1…", featureSupported, httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+		MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, effectOther},
+	{"DENY of tunnels to port 9000", featureSupported, httpFilterEdit(denyFilter(headerPermission(":authority", &matcherv3.StringMatcher{
+		MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, effectOther},
+	{"via", featureIgnored, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, effectOther},
+	{"an unknown filter", featureUnsupported, httpFilterEdit(emptyTypedStruct("example.com.Filter")), nil, effectOther},
+}
+
+var invalidRegexMatch = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "/(("}}}
+
+func prefixMatch(p string) *routev3.RouteMatch {
+	return &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: p}}
+}
+
+func firstHostRoutes(h *hcmv3.HttpConnectionManager) []*routev3.Route {
+	return h.GetRouteConfig().GetVirtualHosts()[0].GetRoutes()
+}
+
+func prependRoute(h *hcmv3.HttpConnectionManager, r *routev3.Route) {
+	h.GetRouteConfig().VirtualHosts[0].Routes = append([]*routev3.Route{r}, firstHostRoutes(h)...)
+}
+
+func routeEdit(path string, r *routev3.Route) func(*hcmv3.HttpConnectionManager) {
+	return func(h *hcmv3.HttpConnectionManager) {
+		r := proto.CloneOf(r)
+		r.Name, r.Match = path, prefixMatch(path)
+		prependRoute(h, r)
+	}
+}
+
+func directResponseRoute(status uint32) *routev3.Route {
+	return &routev3.Route{Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}}}
+}
+
+// packed panics: what is packed is known.
+func mustPackAny(m proto.Message) *anypb.Any {
+	a, err := anypb.New(m)
+	if err != nil {
+		panic(err)
+	}
+	return a
+}
+
+func httpFilterEdit(config proto.Message) func(*hcmv3.HttpConnectionManager) {
+	return func(h *hcmv3.HttpConnectionManager) {
+		f := &hcmv3.HttpFilter{Name: string(config.ProtoReflect().Descriptor().Name()), ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: mustPackAny(config)}}
+		h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
+	}
+}
+
+func networkFilterFactory(config proto.Message) func() *listenerv3.Filter {
+	return func() *listenerv3.Filter {
+		return &listenerv3.Filter{Name: "network", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: mustPackAny(config)}}
+	}
+}
+
+// unknown is an extension by its type alone.
+func emptyTypedStruct(name string) proto.Message {
+	return &xdstype.TypedStruct{TypeUrl: "type.googleapis.com/" + name}
+}
+
+func matchAllPolicies() map[string]*rbacv3.Policy {
+	return map[string]*rbacv3.Policy{"p": {
+		Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
+	}}
+}
+
+func denyFilter(permission *rbacv3.Permission) proto.Message {
+	p := matchAllPolicies()
+	p["p"].Permissions[0] = permission
+	return &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: p}}
+}
+
+func headerEqualsPermission(name, value string) *rbacv3.Permission {
+	return headerPermission(name, &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: value}})
+}
+
+func headerPermission(name string, value *matcherv3.StringMatcher) *rbacv3.Permission {
+	return &rbacv3.Permission{Rule: &rbacv3.Permission_Header{Header: &routev3.HeaderMatcher{
+		Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{StringMatch: value}}}}
+}
+
+// writes is a filter that sets x-who.
+func setWhoHeaderFilter(who string) proto.Message {
+	return &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
+		Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
+			Header: &corev3.HeaderValue{Key: "x-who", Value: who}, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}}}}}
+}
+
+// counter is a Go filter that counts its calls under the given name.
+func countingFilter(name string) proto.Message {
+	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
+		Name: "count", Configuration: mustPackAny(wrapperspb.String(`{"Part": "` + name + `"}`)),
+		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
+			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+				Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
+				HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+			}}},
+		}}},
+	}}
+}
+
+// perFilter returns the typed_per_filter_config for one filter.
+func perFilterConfig(name string, config proto.Message) map[string]*anypb.Any {
+	return map[string]*anypb.Any{name: mustPackAny(config)}
+}

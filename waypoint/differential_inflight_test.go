@@ -1,0 +1,153 @@
+package waypoint_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+
+	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+)
+
+// callCounts records how often the counting filters and the authorization
+// service have seen each request, by the request's X-Id header.
+type callCounts struct {
+	mu   sync.Mutex
+	byID map[string]map[string]int
+}
+
+func (c *callCounts) add(id, part string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.byID[id] == nil {
+		c.byID[id] = map[string]int{}
+	}
+	c.byID[id][part]++
+}
+
+// countCalls installs the extension and the service that the guard parts use.
+func (m *testMesh) countCalls() *callCounts {
+	c := &callCounts{byID: map[string]map[string]int{}}
+	m.serveAuthorizer(func(_ context.Context, r *authv3.AttributeContext_HttpRequest) {
+		c.add(r.GetHeaders()["x-id"], "ext_authz")
+	})
+	m.extensions = append(m.extensions, extend.Middleware("count", func(config struct{ Part string }) func(http.Handler) http.Handler {
+		return func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				c.add(r.Header.Get("X-Id"), config.Part)
+				next.ServeHTTP(w, r)
+			})
+		}
+	}))
+	return c
+}
+
+// check verifies that each guard of the configuration that admitted s has seen it
+// exactly once, and that no other guard has.
+func (c *callCounts) checkGuardCalls(s *echoSession) error {
+	want := map[string]int{}
+	for _, p := range s.admittedBy {
+		if p.effect == effectGuard && s.id != "" {
+			want[p.name]++
+		}
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if got := c.byID[s.id]; s.id != "" && !maps.Equal(got, want) {
+		return fmt.Errorf("the filters saw it %v times, want %v", got, want)
+	}
+	return nil
+}
+
+// A fate is what must happen to a session that is open during a push.
+type sessionOutcome string
+
+const (
+	outcomeContinue sessionOutcome = "continues"
+	outcomeReset    sessionOutcome = "is reset"
+	outcomeMayDrain sessionOutcome = "may drain" // The rules allow both.
+)
+
+// fateOf returns the fate of a session of the given kind. fresh is what a
+// waypoint that starts with the new configuration does with the same request.
+func (x *pushSimulation) expectedOutcome(kind string, s *simulatedService, fresh admissionResult) sessionOutcome {
+	isHTTP := kind != "TCP"
+	before, now := s.prevFeatures.namesWithEffect(effectGuard, effectRewrite), s.features.namesWithEffect(effectGuard, effectRewrite)
+	sameStages := !isHTTP || slices.Equal(before, now)
+	newGuard := isHTTP && slices.ContainsFunc(s.features.namesWithEffect(effectGuard), func(name string) bool {
+		return !slices.Contains(before, name)
+	})
+	failsClosed := x.connectConfig.hasKind(featureUnsupported) || slices.ContainsFunc(s.features, func(p *configFeature) bool {
+		return p.kind == featureUnsupported && p.effect != effectRouteOnly && (isHTTP || p.newNetworkFilter != nil)
+	})
+	switch {
+	case fresh == sessionAdmitted && !x.shortDrainTime:
+		return outcomeContinue
+	case isHTTP && s.features.hasKind(featureInvalid):
+		return outcomeMayDrain // The chain either fails closed or keeps its last valid routes.
+	case x.shortDrainTime && (failsClosed || newGuard || fresh == sessionDenied):
+		return outcomeReset
+	case failsClosed:
+		return outcomeContinue
+	case fresh == sessionDenied && kind == kindAwaitingResponse:
+		return outcomeContinue // The upstream has it, so it completes within the drain time.
+	case !sameStages:
+		return outcomeMayDrain
+	case fresh == sessionDenied:
+		return outcomeReset
+	}
+	return outcomeContinue // It is allowed, or only the routes have changed.
+}
+
+// checkSessions verifies the fate of the sessions that were open during the push,
+// and then opens those that are missing. c is a client of a fresh waypoint, and
+// long has the clients of the waypoint that got the push.
+func (x *pushSimulation) checkSessions(t *testing.T, service int, c *hboneClient, long map[string]*hboneClient) {
+	s := x.services[service]
+	for kind, open := range sessionOpeners {
+		reference, fresh := open(c, service)
+		reference.closeIfOpen()
+		if old := s.sessions[kind]; old != nil {
+			want := x.expectedOutcome(kind, s, fresh)
+			x.caseCounts[kind+" "+string(want)]++
+			var err error
+			switch want {
+			case outcomeContinue:
+				err = old.echo()
+			case outcomeReset:
+				err = old.wantReset()
+			case outcomeMayDrain:
+			}
+			if err = errors.Join(err, x.calls.checkGuardCalls(old)); err != nil {
+				t.Errorf("service %d, open %s (want: %s): %v\nbefore %v\nnow    %v\nCONNECT %v",
+					service, kind, want, err, s.prevFeatures, s.features, x.connectConfig)
+			}
+			// Keep a session for the next push only if this one has not affected it.
+			unaffected := want == outcomeContinue && fresh == sessionAdmitted && kind != kindAwaitingResponse &&
+				slices.Equal(s.prevFeatures.namesWithEffect(effectGuard, effectRewrite), s.features.namesWithEffect(effectGuard, effectRewrite))
+			if unaffected {
+				continue
+			}
+			old.closeIfOpen()
+		}
+		got := s.openSession(kind, long[kind], service)
+		if (got == sessionAdmitted) != (fresh == sessionAdmitted) && (!s.features.hasKind(featureInvalid) || got == sessionAdmitted) {
+			t.Errorf("service %d, new %s: %s, but a fresh waypoint: %s\nnow %v", service, kind, got, fresh, s.features)
+		}
+	}
+}
+
+// open opens the Service's session of the given kind.
+func (s *simulatedService) openSession(kind string, c *hboneClient, service int) admissionResult {
+	opened, result := sessionOpeners[kind](c, service)
+	if s.sessions[kind] = opened; opened != nil {
+		opened.admittedBy = s.features
+	}
+	return result
+}

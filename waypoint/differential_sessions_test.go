@@ -1,0 +1,167 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A session is a TCP session or an in-flight request that echoes lines.
+type echoSession struct {
+	w     io.Writer
+	r     *bufio.Reader
+	close func()
+
+	id             string // the X-Id header; empty for TCP
+	headersPending bool   // the response headers have not arrived yet
+	admittedBy     featureList
+}
+
+// An admission is a waypoint's reaction to a new session.
+type admissionResult string
+
+const (
+	sessionAdmitted admissionResult = "admitted"
+	sessionDenied   admissionResult = "denied"   // by RBAC, or reset without a response
+	sessionRejected admissionResult = "rejected" // with a response from a route or a filter
+)
+
+const kindAwaitingResponse = "POST awaiting its response"
+
+// sessions holds the functions that open each kind of session to a Service. The
+// session is nil unless it is admitted.
+var sessionOpeners = map[string]func(c *hboneClient, service int) (*echoSession, admissionResult){
+	"TCP": func(c *hboneClient, service int) (*echoSession, admissionResult) {
+		conn, err := c.openTunnel(serviceVIP(service) + ":9000")
+		if err != nil {
+			return nil, sessionDenied
+		}
+		return (&echoSession{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }}).admitIfEchoes()
+	},
+	"WebSocket to /":  http1SessionOpener("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
+	"WebSocket to /a": http1SessionOpener("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
+	// The upstream's "100 Continue" shows that it has the request.
+	kindAwaitingResponse: http1SessionOpener("POST /b/x", "X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
+	"stream to /":        http2StreamOpener("/"),
+	"stream to /odd":     http2StreamOpener("/odd"),
+}
+
+const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
+
+func http1SessionOpener(request, headers string, want int) func(*hboneClient, int) (*echoSession, admissionResult) {
+	return func(c *hboneClient, service int) (*echoSession, admissionResult) {
+		conn, err := c.openTunnel(serviceVIP(service) + ":5000")
+		if err != nil {
+			return nil, sessionDenied
+		}
+		s := &echoSession{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }, id: rand.Text()}
+		_, _ = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: service\r\nX-Id: %s\r\n%s\r\n", request, s.id, headers)
+		resp, err := http.ReadResponse(s.r, nil)
+		if err != nil {
+			s.closeIfOpen()
+			return nil, sessionDenied
+		}
+		defer func() { _ = resp.Body.Close() }()
+		if resp.StatusCode != want {
+			defer s.closeIfOpen()
+			return nil, classifyLocalReply(resp)
+		}
+		if s.headersPending = want == http.StatusContinue; s.headersPending {
+			return s, sessionAdmitted
+		}
+		return s.admitIfEchoes()
+	}
+}
+
+// openStream opens a bidirectional HTTP/2 stream, as a gRPC client does.
+func http2StreamOpener(path string) func(*hboneClient, int) (*echoSession, admissionResult) {
+	return func(c *hboneClient, service int) (*echoSession, admissionResult) {
+		body, w := io.Pipe()
+		ctx, cancel := context.WithCancel(context.Background())
+		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
+		testutil.NoError(c.mesh.t, err)
+		req.Header = http.Header{"X-Echo": {"yes"}, "X-Id": {rand.Text()}}
+		h := c.http2Client(serviceVIP(service) + ":5000")
+		h.Timeout = 0
+		resp, err := h.Do(req) //nolint:bodyclose // Ending the session closes it.
+		if err != nil {
+			cancel()
+			h.CloseIdleConnections()
+			return nil, sessionDenied
+		}
+		s := &echoSession{w: w, r: bufio.NewReader(resp.Body), id: req.Header.Get("X-Id")}
+		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
+		if resp.StatusCode != http.StatusOK {
+			defer s.closeIfOpen()
+			return nil, classifyLocalReply(resp)
+		}
+		return s.admitIfEchoes()
+	}
+}
+
+// admissionOf classifies a response that did not come from the upstream.
+func classifyLocalReply(resp *http.Response) admissionResult {
+	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
+		return sessionDenied
+	}
+	return sessionRejected
+}
+
+// checked returns s if it works.
+func (s *echoSession) admitIfEchoes() (*echoSession, admissionResult) {
+	if s.echo() != nil {
+		s.closeIfOpen()
+		return nil, sessionDenied
+	}
+	return s, sessionAdmitted
+}
+
+// end closes s, which may be nil.
+func (s *echoSession) closeIfOpen() {
+	if s != nil {
+		s.close()
+	}
+}
+
+// echo sends a line and reads it back. It completes a request that is awaiting
+// its response.
+func (s *echoSession) echo() error {
+	defer time.AfterFunc(10*time.Second, s.close).Stop()
+	if _, err := io.WriteString(s.w, "ping\n"); err != nil {
+		return err
+	}
+	r := s.r
+	if s.headersPending {
+		resp, err := http.ReadResponse(s.r, nil)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		r = bufio.NewReader(resp.Body)
+	}
+	line, err := r.ReadString('\n')
+	if err == nil && line != "ping\n" {
+		err = fmt.Errorf("got %q back", line)
+	}
+	return err
+}
+
+// wantReset waits until the waypoint resets s without sending another byte.
+func (s *echoSession) wantReset() error {
+	late := time.AfterFunc(10*time.Second, s.close)
+	_, err := s.r.ReadByte()
+	switch {
+	case !late.Stop():
+		return errors.New("it is still open")
+	case err == nil:
+		return errors.New("it received a different response")
+	}
+	return nil
+}

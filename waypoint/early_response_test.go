@@ -1,0 +1,163 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// An endpoint that answers with nonsense and does not read the request either holds nobody: the client sees that its answer is broken.
+func TestInvalidResponseDuringStalledUpload(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		if _, err := http.ReadRequest(bufio.NewReaderSize(c, 100)); err == nil {
+			time.Sleep(300 * time.Millisecond) // until the upload is stuck
+			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n")
+			time.Sleep(100 * time.Millisecond)
+			fmt.Fprint(c, "nonsense\r\n")
+		}
+		<-t.Context().Done()
+		_ = c.Close()
+	})
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000000\r\n\r\n")
+	go func() {
+		block := make([]byte, 32<<10)
+		for err := error(nil); err == nil; {
+			_, err = conn.Write(block)
+		}
+	}()
+	ended := make(chan error, 1)
+	go func() { _, err := io.Copy(io.Discard, conn); ended <- err }()
+	select {
+	case err := <-ended:
+		if err == nil {
+			t.Error("a broken answer passes for a whole one")
+		}
+	case <-time.After(10 * time.Second):
+		t.Error("the client waits for the rest of a broken answer")
+		conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)
+	}
+}
+
+// A request lasts until its answer is complete, also when the client takes its time with the rest of a body that nobody needs any more.
+func TestEarlyResponseEndsRequestDuration(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
+			fmt.Fprint(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+		}
+		<-t.Context().Done()
+		_ = c.Close()
+	})
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nhalf")
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	testutil.NoError(t, err)
+	if _, err = io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+		t.Fatal(resp.Status, err)
+	}
+	_ = resp.Body.Close() // read to its end
+	const name = "istio_request_duration_milliseconds_sum{"
+	testutil.Eventually(t, "the request's metrics", func() error {
+		var b strings.Builder
+		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
+		_, rest, found := strings.Cut(b.String(), name)
+		if !found {
+			return fmt.Errorf("no %s", name)
+		}
+		line, _, _ := strings.Cut(rest, "\n")
+		ms, err := strconv.ParseFloat(line[strings.LastIndexByte(line, ' ')+1:], 64)
+		if err != nil || ms > 900 {
+			t.Errorf("the request has taken %v ms, %v", ms, err)
+		}
+		return nil
+	})
+}
+
+// An endpoint that answers at once and closes its connection over an upload that it has not read is heard, although its kernel resets the
+// connection behind the answer.
+func TestEarlyResponseSurvivesUpstreamClose(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		if _, err := http.ReadRequest(bufio.NewReader(c)); err == nil {
+			fmt.Fprint(c, "HTTP/1.1 413 Payload Too Large\r\nConnection: close\r\nContent-Length: 8\r\n\r\ntoo much")
+		}
+		_ = c.Close()
+	})
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	for name, protocol := range map[string]func(*hboneClient, string) *http.Client{"HTTP/1.1": (*hboneClient).http1Client, "HTTP/2": (*hboneClient).http2Client} {
+		for size := 1000; size < 3<<20; size += 100_000 {
+			cl := m.newClient("sleep") // one for each, since what is left of an upload may fill its connection's output
+			status, body := doRequest(t, protocol(cl, httpVIP), http.MethodPost, "http://helloworld:5000/hello", strings.Repeat("x", size))
+			if status != http.StatusRequestEntityTooLarge || body != "too much" {
+				t.Errorf("%s, %d bytes: %d %q", name, size, status, body)
+			}
+			cl.conn.Close(nil)
+		}
+	}
+	testutil.Eventually(t, "nothing is left of it all", m.checkIdle)
+}
+
+// A client whose upload is denied gets to read why, also one that sends everything before it looks for an answer, over a connection that
+// the kernel resets when it is closed over unread bytes.
+func TestDeniedUploadReceivesResponse(t *testing.T) {
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	const size = 8 << 20
+	body := strings.Repeat("x", size)
+	for name, request := range map[string]string{
+		"with a length":          fmt.Sprintf("Content-Length: %d\r\n\r\n%s", size, body),
+		"in chunks":              fmt.Sprintf("Transfer-Encoding: chunked\r\n\r\n%x\r\n%s\r\n0\r\n\r\n", size, body),
+		"that asks for a 100":    fmt.Sprintf("Expect: 100-continue\r\nContent-Length: %d\r\n\r\n%s", size, body),
+		"with a bad head":        fmt.Sprintf("Content-Length: 1\r\nTransfer-Encoding: chunked\r\n\r\n%s", body),
+		"with Connection: close": fmt.Sprintf("Connection: close\r\nContent-Length: %d\r\n\r\n%s", size, body),
+	} {
+		t.Run(name, func(t *testing.T) {
+			var conn net.Conn
+			testutil.Eventually(t, "what the client has sent before leaves room for more", func() (err error) {
+				conn, err = c.openTunnel(httpVIP)
+				return err
+			})
+			done := make(chan struct{})
+			bridgeTunnel(conn.(message.Conn), func(c net.Conn) {
+				defer close(done)
+				defer func() { _ = c.Close() }()
+				_ = c.SetDeadline(time.Now().Add(20 * time.Second))
+				if _, err := io.WriteString(c, "POST /hello HTTP/1.1\r\nHost: a\r\n"+request); err != nil {
+					t.Error("the request cannot be sent:", err)
+				}
+				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+				if err != nil {
+					t.Error("no answer:", err)
+					return
+				}
+				_, err = io.Copy(io.Discard, resp.Body)
+				_ = resp.Body.Close() // read to its end
+				if err != nil || resp.StatusCode/100 != 4 {
+					t.Error(resp.Status, err)
+				}
+			})
+			<-done
+		})
+	}
+}

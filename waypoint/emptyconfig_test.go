@@ -1,0 +1,94 @@
+package waypoint_test
+
+import (
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// An istiod that has lost its view takes every listener away, or every cluster. Clients are served on; the log and a metric say so. What istiod gives
+// back takes force; what it still takes away after a reconnect is gone.
+func TestEmptyConfigurationIsDeferred(t *testing.T) {
+	t.Parallel() // it waits
+	for what, typeURL := range map[string]string{"every listener": xdsclient.TypeListener, "every cluster": xdsclient.TypeCluster} {
+		t.Run(what, func(t *testing.T) {
+			m := newSampleMesh(t, withoutPolicy)
+			log := &syncBuffer{}
+			m.logger = slog.New(slog.NewTextHandler(log, nil))
+			m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+			m.setEndpoints(httpCluster, podV1+":5000")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			serves := func() error {
+				client := m.newClient("sleep").http1Client(httpVIP)
+				defer client.CloseIdleConnections()
+				r, err := client.Get("http://helloworld:5000/hello")
+				if err != nil {
+					return err
+				}
+				_ = r.Body.Close()
+				if r.StatusCode != http.StatusOK {
+					return errors.New(r.Status)
+				}
+				return nil
+			}
+			testutil.NoError(t, serves())
+
+			was := m.ads.removeAll(typeURL)
+			series := `waypoint_config_behind_seconds{part="` + what + `",serves="last_good"}`
+			testutil.Eventually(t, "the metric", func() error {
+				if m.metricLine(series) == "" {
+					return errNotYet
+				}
+				return nil
+			})
+			testutil.NoError(t, serves())
+			m.server.Problems().LogChanges()
+			if !strings.Contains(log.String(), "istiod removed "+what) {
+				t.Errorf("the log does not tell:\n%s", log)
+			}
+
+			for name, r := range was {
+				m.ads.setRaw(name, typeURL, r.GetValue())
+			}
+			testutil.Eventually(t, "nothing behind", func() error {
+				if m.metricLine(series) != "" {
+					return errNotYet
+				}
+				return nil
+			})
+			testutil.NoError(t, serves())
+
+			m.ads.removeAll(typeURL)
+			testutil.Eventually(t, "the metric", func() error {
+				if m.metricLine(series) == "" {
+					return errNotYet
+				}
+				return nil
+			})
+			m.ads.stop()
+			m.ads.restart()
+			testutil.Eventually(t, "nobody is served", func() error {
+				if typeURL == xdsclient.TypeListener { // the port closes
+					conn, err := net.Dial("tcp", *m.hboneAddr.Load())
+					if err != nil {
+						return nil //nolint:nilerr // which is what has to happen
+					}
+					_ = conn.Close()
+					return errNotYet
+				}
+				if serves() == nil {
+					return errNotYet
+				}
+				return nil
+			})
+		})
+	}
+}

@@ -1,0 +1,110 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// A filter sees as much of a body as it asks for, and no more is read for it.
+func TestReadBodyStopsAtLimit(t *testing.T) {
+	for limit, want := range map[int]string{0: "", 1: "h", 4: "hell", 5: "hello", 6: "hello"} {
+		e := newExchangeWithBody("hello")
+		got, all, err := e.ReadBody(limit)
+		if string(got) != want || all != (limit >= 5) || err != nil || e.rec.BytesReceived != uint64(len(want)) {
+			t.Errorf("up to %d: %q, all %t, %v; %d bytes were read", limit, got, all, err, e.rec.BytesReceived)
+		}
+	}
+	e := newExchangeWithBody("hello")
+	if _, _, err := e.ReadBody(10); err != nil {
+		t.Fatal(err)
+	}
+	if got, all, err := e.ReadBody(2); string(got) != "he" || all || err != nil {
+		t.Errorf("after another filter has read all: %q, all %t, %v", got, all, err)
+	}
+}
+
+// Room for a body doubles, is counted twice, and is given back.
+func TestReadAheadBufferAccounting(t *testing.T) {
+	var p bodyFilterChain
+	budget := h2.NewBudget(1 << 20)
+	for _, step := range []struct{ bytes, capacity int }{{1, initialBufferSize}, {initialBufferSize - 1, initialBufferSize}, {1, 2 * initialBufferSize}, {5 * initialBufferSize, 6*initialBufferSize + 1}} {
+		if err := p.bufferChunk(make([]byte, step.bytes), nil, nil, budget); err != nil || budget.Held() != 2*int64(step.capacity) {
+			t.Errorf("with %d bytes %d are counted, want twice %d; %v", len(p.buffered), budget.Held(), step.capacity, err)
+		}
+	}
+	if p.release(budget); budget.Held() != 0 || len(p.buffered) != 0 {
+		t.Errorf("%d bytes are counted and %d kept in the end", budget.Held(), len(p.buffered))
+	}
+}
+
+// A filter that joins later gets what was read ahead once, in pieces. It may change any one of them.
+func TestLaterFilterSeesBufferedBodyOnce(t *testing.T) {
+	same := strings.Repeat("-", maxFilterChunk)
+	for _, body := range []string{"a" + same, same + "a", same + "a" + same} {
+		p := &bodyFilterChain{buffered: []byte(body), complete: true, filters: []filter.BodyFilter{copyOnChangeUpper{}, new(byteCounter)}}
+		for range 2 {
+			if err := p.filterBuffered(); err != nil || string(p.buffered) != strings.ToUpper(body) || p.trailer == nil || p.trailer.Len() != 1 {
+				t.Errorf("%s became %s, with%s; %v", compressRuns(body), compressRuns(string(p.buffered)), formatFields(p.trailer), err)
+			}
+		}
+	}
+}
+
+// capital makes a piece upper-case, and leaves it where it is if that changes nothing.
+type copyOnChangeUpper struct{}
+
+func (copyOnChangeUpper) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if s := strings.ToUpper(string(p)); s != string(p) {
+		return []byte(s), nil
+	}
+	return p, nil
+}
+
+// A filter that takes a body gets what was read ahead, then the rest, through the filters before it, in pieces as small as it likes.
+func TestTakenBodyByteByByte(t *testing.T) {
+	e := newExchangeWithBody("hello")
+	e.AddBodyFilter(bodySuffixFilter{})
+	if _, _, err := e.ReadBody(2); err != nil {
+		t.Fatal(err)
+	}
+	from := e.TakeBody()
+	if n, all := from.Buffered(); n != 2 || all {
+		t.Errorf("%d bytes are there, all: %t", n, all)
+	}
+	if got, err := io.ReadAll(iotest.OneByteReader(from)); string(got) != "hello signed" || err != nil || !e.body.detached.isFullyRead() {
+		t.Errorf("%q, %v", got, err)
+	}
+	if n, all := from.Buffered(); n != 0 || !all {
+		t.Errorf("in the end %d bytes are there, all: %t", n, all)
+	}
+	if n := e.body.detached.close(); n != 3 || e.env.Budget.Held() != 0 {
+		t.Errorf("%d bytes were read by the filter, and %d are held", n, e.env.Budget.Held())
+	}
+	if n, err := from.Read(make([]byte, 1)); n != 0 || !errors.Is(err, errMessageEnded) {
+		t.Errorf("after the message's end: %d bytes, %v", n, err)
+	}
+}
+
+// The peer is told once when a filter gives up a body, unless all of it has come, or it has failed.
+func TestTakenBodyCloseAbortsPeerOnce(t *testing.T) {
+	for name, c := range map[string]struct {
+		passage bodyFilterChain
+		want    int
+	}{
+		"still coming": {want: 1}, "complete": {passage: bodyFilterChain{complete: true}}, "failed": {passage: bodyFilterChain{readErr: io.ErrUnexpectedEOF}},
+	} {
+		aborts := 0
+		body := &takenBody{src: streamSource{stubStream{}, func() { aborts++ }}, bodyFilterChain: c.passage}
+		body.Close()
+		if body.Close(); aborts != c.want {
+			t.Errorf("%s: the peer is told %d times", name, aborts)
+		}
+	}
+}

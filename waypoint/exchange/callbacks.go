@@ -1,0 +1,158 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// The methods here are what filters ask of a request: filter.Life, where they are explained.
+var _ filter.Callbacks = (*exchange)(nil)
+
+func (e *exchange) PerRoute(name string) any {
+	r := e.matchRoute()
+	if r == nil {
+		return nil
+	}
+	return r.FilterConfig(name, e.weightedCluster)
+}
+
+func (e *exchange) Route() (any, string) {
+	r := e.matchRoute()
+	if r == nil {
+		return nil, ""
+	}
+	return r, e.clusterName(r)
+}
+
+func (e *exchange) ClearRoute() { e.route, e.routed, e.weightedCluster = nil, false, nil }
+
+func (e *exchange) HasBody() bool {
+	if e.x.Response != nil {
+		return !e.answerEnds
+	}
+	return !e.noBody
+}
+
+// current is the way of the body whose message's head the filters see.
+func (e *exchange) currentBody() *bodyFilterChain {
+	if e.x.Response != nil {
+		return e.responseBody()
+	}
+	return &e.body.bodyFilterChain
+}
+
+func (e *exchange) AddBodyFilter(b filter.BodyFilter) {
+	if e.HasBody() {
+		p := e.currentBody()
+		p.filters = append(p.filters, b)
+	}
+}
+
+func (e *exchange) ReadBody(limit int) (body []byte, complete bool, err error) {
+	switch {
+	case !e.HasBody():
+		return nil, true, nil
+	case e.x.Response != nil:
+		return e.readResponseBody(limit)
+	}
+	return e.readRequestBody(limit)
+}
+
+// readRequest is ReadBody before the request is routed. A timeout of the stream that passes meanwhile ends the reading.
+func (e *exchange) readRequestBody(limit int) (body []byte, complete bool, err error) {
+	if available, all := e.body.source().Buffered(); available == 0 && !all && !e.body.complete && !e.body.hasReplacement() {
+		e.sendContinue()
+	}
+	down := e.downstream
+	if !e.OnAbort(func() { stopReading(down) }) {
+		return nil, false, errRequestAborted
+	}
+	defer e.OnAbort(nil)
+	defer e.invalidateClock()
+	err = e.body.readAhead(e.body.source(), limit, e.env.Budget, func(n int, _ error) {
+		if !e.body.hasReplacement() {
+			e.rec.BytesReceived += uint64(n)
+		}
+		e.markActive()
+	})
+	if err != nil {
+		e.body.outOfMemory = err == errNoMemory //nolint:errorlint // it is ours
+		e.body.recordReadError(err)
+		return nil, false, err
+	}
+	if e.body.complete {
+		e.stopRequestTimeout()
+	}
+	body, complete = e.body.peek(limit)
+	return body, complete, nil
+}
+
+// errNoAnswer: the client has gone, or its time is over.
+var errRequestAborted = errors.New("client is no longer waiting for the response")
+
+// answerBody returns the passage of the answer's body, which few answers need.
+func (e *exchange) responseBody() *bodyFilterChain {
+	if e.answer == nil {
+		e.answer = &bodyFilterChain{}
+	}
+	if e.cold != nil && e.cold.localReplyBody != "" { // it is all there
+		e.answer.buffered, e.answer.complete = append(e.answer.buffered, e.cold.localReplyBody...), true
+		e.cold.localReplyBody = ""
+	}
+	return e.answer
+}
+
+// readAnswer is ReadBody while the answer's head is with the filters.
+func (e *exchange) readResponseBody(limit int) (body []byte, complete bool, err error) {
+	p := e.responseBody()
+	if p.readErr == nil {
+		from := p.sourceOr(e.lease.Stream)
+		p.readErr = p.readAhead(from, limit, e.env.Budget, func(n int, err error) {
+			if !p.hasReplacement() {
+				e.rec.UpstreamWireBytesReceived += uint64(n)
+			}
+			e.markActive()
+			e.invalidateClock()
+			if err == io.EOF {
+				e.recordResponseEnd(from.Trailer())
+			}
+		})
+	}
+	if p.readErr != nil {
+		return nil, false, p.readErr
+	}
+	body, complete = p.peek(limit)
+	return body, complete, nil
+}
+
+func (e *exchange) Trailer() *header.Fields {
+	if !e.HasBody() {
+		return nil
+	}
+	return e.currentBody().trailer
+}
+
+func (e *exchange) OnEnd(f func()) {
+	r := e.ensureCold()
+	r.endCallbacks = append(r.endCallbacks, f)
+}
+
+func (e *exchange) Hold(n int) bool {
+	if !e.env.Budget.Hold(int64(n)) {
+		return false
+	}
+	e.ensureCold().reservedBytes += int64(n)
+	return true
+}
+
+func (e *exchange) Reserve() *filter.Reservation {
+	r := filter.NewReservation(e.env.Budget)
+	e.OnEnd(r.Close)
+	return r
+}
+
+func (e *exchange) InjectTrace(request *message.Head) { e.span.Inject((*traceCarrier)(request)) }

@@ -1,0 +1,106 @@
+package exchange
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// What Envoy 1.40 says of a client at 7.7.7.7 under the same configuration.
+func TestResolveClientAddress(t *testing.T) {
+	const peer = "7.7.7.7:1234"
+	for _, c := range []struct {
+		useRemote bool
+		hops      uint32
+		forwarded string // lines, divided by "|"
+		client    string
+	}{
+		{false, 0, "1.1.1.1", "1.1.1.1:0"},
+		{false, 0, "1.1.1.1, 10.0.0.2", "10.0.0.2:0"},
+		{false, 0, "1.1.1.1|2.2.2.2, 3.3.3.3", "3.3.3.3:0"},
+		{false, 0, " 1.1.1.1 ,\t2.2.2.2  ", "2.2.2.2:0"},
+		{false, 0, "unknown, 9.9.9.9", "9.9.9.9:0"},
+		{false, 0, "1.1.1.1, bad", peer},
+		{false, 0, "1.1.1.1,", peer},
+		{false, 0, "", peer},
+		{false, 0, "1.1.1.1:80", peer},
+		{false, 0, "[2001:db8::1]", peer},
+		{false, 0, "010.1.1.1", peer},
+		{false, 0, "2001:db8::1", "[2001:db8::1]:0"},
+		{false, 0, "::ffff:10.0.0.1", "[::ffff:10.0.0.1]:0"},
+		{false, 1, "1.1.1.1", peer},
+		{false, 1, "1.1.1.1, 10.0.0.2", "1.1.1.1:0"},
+		{false, 1, "1.1.1.1, bad", "1.1.1.1:0"},
+		{false, 1, "1.1.1.1|2.2.2.2, 3.3.3.3", "2.2.2.2:0"},
+		{false, 2, "1.1.1.1|2.2.2.2, 3.3.3.3", "1.1.1.1:0"},
+		{true, 0, "1.1.1.1", peer},
+		{true, 1, "1.1.1.1", "1.1.1.1:0"},
+		{true, 1, "bad", peer},
+		{true, 2, "1.1.1.1", peer},
+		{true, 2, "1.1.1.1, 10.0.0.2", "1.1.1.1:0"},
+	} {
+		for _, skip := range []bool{false, true} {
+			e := newExchangeWithXFF(&compiled.HTTPManager{UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip}, peer, c.forwarded)
+			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
+			e.resolveClientAddress()
+			if got := e.rec.DownstreamRemote.String(); got != c.client {
+				t.Errorf("%+v: the client is %s", c, got)
+			}
+			list, external := strings.ReplaceAll(c.forwarded, "|", ","), "8.8.8.8"
+			if c.useRemote {
+				external = netip.MustParseAddrPort(c.client).Addr().String()
+				if !skip {
+					list += ",7.7.7.7"
+				}
+			}
+			if got, _ := e.req.Fields.Joined("x-forwarded-for"); got != list {
+				t.Errorf("%+v, skip %v: x-forwarded-for %q, want %q", c, skip, got, list)
+			}
+			if got := e.req.Fields.Value(header.XEnvoyExternalAddress); got != external {
+				t.Errorf("%+v: x-envoy-external-address %q, want %q", c, got, external)
+			}
+		}
+	}
+}
+
+// Where gateways are named, others are not believed; what they say is kept for policies that deny.
+func TestXFFTrustedOnlyFromGateways(t *testing.T) {
+	const gateway = "spiffe://cluster.local/ns/ingress/sa/gateway"
+	for principal, client := range map[string]string{gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234"} {
+		e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
+		e.env.TrustedGateways, e.rec.PeerPrincipal = compiled.IdentityPatterns{"cluster.local/ns/ingress/*"}, principal
+		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
+		e.resolveClientAddress()
+		trusted := principal == gateway
+		if got := e.rec.DownstreamRemote.String(); got != client || e.x.Claimed.IsValid() == trusted {
+			t.Errorf("%q: the client is %s, and %v is claimed", principal, got, e.x.Claimed)
+		}
+		if e.req.Fields.Has(header.XEnvoyExternalAddress) != trusted {
+			t.Errorf("%q: x-envoy-external-address is there: %v", principal, !trusted)
+		}
+	}
+}
+
+// A tunnel is its peer's, whatever a header says: ipBlocks of what is inside go by this address.
+func TestConnectIgnoresXFF(t *testing.T) {
+	e := newExchangeWithXFF(&compiled.HTTPManager{}, "7.7.7.7:1234", "1.1.1.1")
+	e.req.Method = "CONNECT"
+	if e.resolveClientAddress(); e.rec.DownstreamRemote != e.x.Conn.Remote {
+		t.Errorf("the client is %v", e.rec.DownstreamRemote)
+	}
+}
+
+func newExchangeWithXFF(h *compiled.HTTPManager, peer, forwarded string) *exchange {
+	e := &exchange{http: h}
+	e.env = &Env{}
+	e.x.Conn = &filter.Conn{Remote: netip.MustParseAddrPort(peer)}
+	e.rec.DownstreamRemote = e.x.Conn.Remote
+	for line := range strings.SplitSeq(forwarded, "|") {
+		e.req.Fields.Append("x-forwarded-for", line)
+	}
+	return e
+}

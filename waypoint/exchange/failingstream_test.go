@@ -1,0 +1,46 @@
+package exchange
+
+import (
+	"io"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// deaf is a client's stream to which something cannot be written, though nobody has been told yet that the client is gone.
+type failingStream struct {
+	*h2.Stream
+	d *dialogue
+}
+
+func (s failingStream) failOr(operation string, do func() error) error {
+	s.d.mu.Lock()
+	fails := s.d.failingWrite == operation
+	s.d.mu.Unlock()
+	if fails {
+		return io.ErrClosedPipe
+	}
+	return do()
+}
+
+func (s failingStream) WriteHead(h *message.Head, end bool) error {
+	return s.failOr("heads", func() error { return s.Stream.WriteHead(h, end) })
+}
+
+func (s failingStream) Write(p []byte) (n int, err error) {
+	err = s.failOr("bodies", func() error { n, err = s.Stream.Write(p); return err })
+	return n, err
+}
+
+func (s failingStream) WriteBlock(b message.Block) error {
+	defer b.Free()
+	_, err := s.Write(b.Bytes())
+	return err
+}
+
+func (s failingStream) Flush() error { return s.failOr("flushes", s.Stream.Flush) }
+
+func (s failingStream) CloseWrite(trailer *header.Fields) error {
+	return s.failOr("ends", func() error { return s.Stream.CloseWrite(trailer) })
+}

@@ -1,0 +1,59 @@
+package exchange
+
+import (
+	"maps"
+	"os"
+	"os/exec"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+)
+
+// TestPlainGet is a GET as most are: its route has the retry policy that istiod gives to all, and its chain a log.
+func TestPlainGet(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestEnv(t)
+		w.endpointScript = []string{"200 hello"}
+		w.compileRoute(`"route":{"cluster":"c","timeout":"0s","retry_policy":{"retry_on":"`+istiodDefaultRetryOn+`","num_retries":2}}`, "")
+		if got := w.sendRequests([]string{"GET /"}); !strings.HasPrefix(got, "< 200") {
+			t.Error(got)
+		}
+	})
+}
+
+// Whoever reads how a GET passes opens few files of this package. They are those in which coverage shows it, without what runs at the start.
+func TestPlainGetTouchesFewFiles(t *testing.T) {
+	const maxFiles = 10
+	coveredBlocks := func(test string) map[string]bool { // places, as "file:line.column,line.column"
+		profile := filepath.Join(t.TempDir(), "profile")
+		if out, err := exec.CommandContext(t.Context(), "go", "test", "-run", test, "-coverprofile", profile, ".").CombinedOutput(); err != nil {
+			t.Fatalf("%v\n%s", err, out)
+		}
+		text, err := os.ReadFile(profile)
+		if err != nil {
+			t.Fatal(err)
+		}
+		places := map[string]bool{}
+		for line := range strings.Lines(string(text)) {
+			if f := strings.Fields(line); len(f) == 3 && f[2] != "0" {
+				places[f[0]] = true
+			}
+		}
+		return places
+	}
+	files := map[string]bool{}
+	start := coveredBlocks("^$")
+	for place := range coveredBlocks("^TestPlainGet$") {
+		if !start[place] {
+			name, _, _ := strings.Cut(path.Base(place), ":")
+			files[name] = true
+		}
+	}
+	t.Logf("%d files: %v", len(files), slices.Sorted(maps.Keys(files)))
+	if len(files) > maxFiles || len(files) < maxFiles/2 {
+		t.Errorf("a GET passes %d files, and may pass %d", len(files), maxFiles)
+	}
+}

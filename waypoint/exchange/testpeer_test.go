@@ -1,0 +1,227 @@
+package exchange
+
+import (
+	"fmt"
+	"io"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// party is a client or an endpoint in a dialogue. It says what it is told to, and notes what it gets.
+type testPeer struct {
+	name      string
+	startTime time.Time    // of the dialogue
+	tunnel    message.Conn // has the bytes of HTTP/1.1, or the connection of HTTP/2
+	stream    *h2.Stream   // nil: it speaks HTTP/1.1
+
+	chunked bool // is how it writes its body
+
+	mu         sync.Mutex
+	events     []peerEvent
+	resetEvent *peerEvent
+}
+
+// event is something that a party gets.
+type peerEvent struct {
+	at     time.Duration
+	text   string
+	isData bool
+}
+
+// since is the time of a dialogue, without the random pauses before other attempts.
+func truncatedElapsed(began time.Time) time.Duration {
+	return time.Since(began).Truncate(100 * time.Millisecond)
+}
+
+func (p *testPeer) record(text string, bytes bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	at := truncatedElapsed(p.startTime)
+	if n := len(p.events); n > 0 && bytes && p.events[n-1].isData && p.events[n-1].at == at {
+		p.events[n-1].text += text // in how many pieces they come is chance
+		return
+	}
+	p.events = append(p.events, peerEvent{at, text, bytes})
+}
+
+func (p *testPeer) recordReset(resetErr *message.ResetError) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.resetEvent = &peerEvent{at: truncatedElapsed(p.startTime), text: "reset " + http2.ErrCode(resetErr.Code).String()}
+	if resetErr.ConnLost {
+		p.resetEvent.text = "no connection any more"
+	}
+}
+
+// usual are the headers that all messages have.
+var commonHeadersPattern = regexp.MustCompile(`date: [^\r]*\r\n|x-forwarded-proto: http\r\n| date:\w+, [^G]*GMT| x-forwarded-proto:http\b`)
+
+// tell returns what the party has got since it was asked last.
+func (p *testPeer) takeEvents() (events []peerEvent) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, e := range p.events {
+		if p.resetEvent != nil && p.resetEvent.at == e.at && p.resetEvent.text != "reset NO_ERROR" {
+			continue // whether a reset overtakes it is chance
+		}
+		if e.text = commonHeadersPattern.ReplaceAllString(e.text, ""); e.isData {
+			e.text = strconv.Quote(compressRuns(strings.ReplaceAll(e.text, "\r\n", "|")))
+		}
+		events = append(events, e)
+	}
+	if p.resetEvent != nil {
+		events = append(events, *p.resetEvent)
+	}
+	p.events, p.resetEvent = nil, nil
+	return events
+}
+
+// runs writes many of one character as x*70000.
+func compressRuns(s string) string {
+	var out strings.Builder
+	for s != "" {
+		n := len(s) - len(strings.TrimLeft(s, s[:1]))
+		out.WriteString(compressTrailingRun(s[:n]))
+		s = s[n:]
+	}
+	return out.String()
+}
+
+// hear notes bytes until they end; true: in order.
+func (p *testPeer) recordBody(from io.Reader) bool {
+	for buf := make([]byte, 16<<10); ; {
+		n, err := from.Read(buf)
+		if n > 0 {
+			p.record(string(buf[:n]), true)
+		}
+		if err != nil {
+			return err == io.EOF
+		}
+	}
+}
+
+func (p *testPeer) receiveHTTP1() {
+	p.tunnel.OnReset(p.recordReset)
+	if p.recordBody(p.tunnel) {
+		p.record("the connection's end", false)
+	}
+}
+
+func (p *testPeer) receiveHTTP2() {
+	p.stream.OnReset(p.recordReset)
+	for h := (message.Head{Status: 100}); h.IsInformational(); {
+		end, err := p.stream.ReadHead(&h)
+		if err != nil {
+			return
+		}
+		line := strconv.Itoa(h.Status)
+		if h.Status == 0 {
+			line = strings.TrimSpace(h.Method + " " + h.Scheme + "://" + h.Authority + h.Path + " " + h.Upgrade)
+		}
+		if line += formatFields(&h.Fields); end {
+			p.record(line, false)
+			return
+		}
+		p.record(line+" …", false)
+	}
+	if p.recordBody(p.stream) {
+		p.record("end"+formatFields(p.stream.Trailer()), false)
+	}
+}
+
+func formatFields(f *header.Fields) (s string) {
+	if f != nil {
+		for _, l := range f.All() {
+			s += " " + l.Name + ":" + l.Value
+		}
+	}
+	return s
+}
+
+// fieldsOf reads words of the form NAME:VALUE.
+func parseFields(words []string) (f header.Fields) {
+	for _, word := range words {
+		if name, value, ok := strings.Cut(word, ":"); ok {
+			f.Append(name, value)
+		}
+	}
+	return f
+}
+
+var repeatPattern = regexp.MustCompile(`\w\*\d+`)
+
+// say does what a line of a dialogue has. What cannot be sent shows in what the others get.
+func (p *testPeer) runCommand(line string) {
+	verb, rest, _ := strings.Cut(line, " ")
+	text := repeatPattern.ReplaceAllStringFunc(strings.ReplaceAll(rest, "|", "\r\n"), func(s string) string {
+		n, _ := strconv.Atoi(s[2:])
+		return strings.Repeat(s[:1], n)
+	})
+	fields := parseFields(strings.Fields(text))
+	switch isHTTP1 := p.stream == nil; {
+	case verb == "sends" && !isHTTP1:
+		_, _ = p.stream.Write([]byte(text))
+		_ = p.stream.Flush()
+	case verb == "sends" && p.chunked:
+		fmt.Fprintf(p.tunnel, "%x\r\n%s\r\n", len(text), text)
+	case verb == "sends", verb == "writes":
+		fmt.Fprint(p.tunnel, text)
+	case verb == "ends" && isHTTP1:
+		fmt.Fprint(p.tunnel, "0\r\n\r\n")
+	case verb == "ends" && rest == "":
+		_ = p.stream.CloseWrite(nil)
+	case verb == "ends":
+		_ = p.stream.CloseWrite(&fields)
+	case verb == "closes":
+		_ = p.tunnel.CloseWrite()
+	case verb == "breaks", verb == "resets" && isHTTP1:
+		p.tunnel.Reset(message.Cancel)
+	case verb == "resets" && rest == "REFUSED_STREAM":
+		p.stream.Reset(message.RefusedStream)
+	case verb == "resets":
+		p.stream.Reset(message.Cancel)
+	default:
+		p.sendHeaders(verb, rest, fields)
+	}
+}
+
+// sayHead sends the head of a request or of an answer.
+func (p *testPeer) sendHeaders(first, rest string, fields header.Fields) {
+	h, more := message.Head{Fields: fields}, strings.HasSuffix(rest, "…")
+	if h.Status, _ = strconv.Atoi(first); h.Status == 0 {
+		h.Method, h.Scheme, h.Authority, h.Path = first, "http", "a", strings.Fields(rest)[0]
+	}
+	if first == "CONNECT" {
+		h = message.Head{Method: first, Authority: h.Path}
+	}
+	if p.stream != nil {
+		if h.Upgrade = h.Fields.Take(header.Upgrade); h.Upgrade != "" {
+			more = true
+		}
+		_ = p.stream.WriteHead(&h, !more && !h.IsInformational())
+		_ = p.stream.Flush()
+		return
+	}
+	text := fmt.Sprintf("HTTP/1.1 %d Told\r\n", h.Status)
+	if h.Status == 0 {
+		text = fmt.Sprintf("%s %s HTTP/1.1\r\nhost: a\r\n", h.Method, h.Path)
+	}
+	for _, l := range fields.All() {
+		text += l.Name + ": " + l.Value + "\r\n"
+	}
+	if p.chunked = more && !fields.Has(header.ContentLength); p.chunked {
+		text += "transfer-encoding: chunked\r\n"
+	} else if !more && h.Status >= 200 {
+		text += "content-length: 0\r\n"
+	}
+	fmt.Fprint(p.tunnel, text+"\r\n")
+}

@@ -1,0 +1,38 @@
+package builtin_test
+
+import (
+	"testing"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// A filter, or what a route has for it, is never made of a configuration of another kind: its chain has to refuse everybody instead.
+func TestWrongConfigTypeIsRejected(t *testing.T) {
+	r, _ := newTestRegistry()
+	foreign := &durationpb.Duration{Seconds: 1}
+	for url, c := range r.HTTP {
+		if f, err := c.New("name", foreign); err == nil {
+			t.Errorf("%s: made of a duration: %v, %v", url, f, err)
+		}
+		if c.NewWithStats != nil {
+			if f, err := c.NewWithStats("prefix", "name", foreign); err == nil {
+				t.Errorf("%s: made of a duration: %v, %v", url, f, err)
+			}
+		}
+		if c.NewRoute != nil {
+			if f, err := c.NewRoute(foreign); err == nil {
+				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
+			}
+		}
+		if c.NewRouteAt != nil {
+			if f, err := c.NewRouteAt("place", foreign); err == nil {
+				t.Errorf("%s, at a route: made of a duration: %v, %v", url, f, err)
+			}
+		}
+	}
+	for url, c := range r.Network {
+		if f, err := c.New("name", foreign); err == nil {
+			t.Errorf("%s, for connections: made of a duration: %v, %v", url, f, err)
+		}
+	}
+}

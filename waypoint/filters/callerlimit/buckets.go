@@ -1,0 +1,116 @@
+package callerlimit
+
+import "time"
+
+const (
+	// maxBuckets limits the buckets of one limit, which then take about 2 MiB. Only
+	// buckets that are refilling count, because a full one equals a new one.
+	maxBuckets = 1 << 15
+	// sweepEvery limits how often a table is searched for full buckets. A sweep of
+	// the largest table takes about a millisecond.
+	sweepInterval = time.Second
+)
+
+// A rate describes a token bucket.
+type rate struct {
+	interval time.Duration // between two tokens
+	burst    int64
+}
+
+// A bucketKey identifies a bucket by hashes, so its size does not depend on what
+// the client sends.
+type bucketKey struct {
+	id uint64
+	// owner identifies the client and the Service of the request. It is also the ID
+	// of that client's overflow bucket.
+	owner uint64
+}
+
+// A bucket is stored as the time at which it will be full again.
+type bucket struct {
+	fullAt time.Duration
+	owner  uint64 // of the request that created it
+}
+
+// A table holds the buckets of one limit. The zero value is empty. It is not safe
+// for concurrent use.
+//
+// A bucket is never removed before it is full, so no client can reset another's.
+// A client may create buckets until it owns as many as there are free slots, so it
+// cannot take more than half of them. Its further keys share its overflow bucket.
+type bucketTable struct {
+	buckets      map[uint64]bucket
+	countByOwner map[uint64]int // the number of buckets by owner
+	// spare is when the bucket for requests that find no free slot is full again.
+	spareFullAt time.Duration
+
+	lastSweep time.Duration
+	sweepSize int // the number of buckets at which the next sweep is worthwhile
+}
+
+// spareKey selects the table's spare bucket.
+var spareKey = bucketKey{}
+
+// check returns the bucket that a request with the given key uses, and how long
+// it is until that bucket has a token. It takes no token.
+func (t *bucketTable) check(key bucketKey, r rate, now time.Duration) (bucketKey, time.Duration) {
+	b, ok := t.buckets[key.id]
+	if !ok {
+		key = t.assignBucket(key, now)
+		b = t.buckets[key.id]
+	}
+	if key == spareKey {
+		b.fullAt = t.spareFullAt
+	}
+	return key, max(b.fullAt-now-time.Duration(r.burst-1)*r.interval, 0)
+}
+
+// place chooses the bucket for a key that has none.
+func (t *bucketTable) assignBucket(key bucketKey, now time.Duration) bucketKey {
+	if (!t.hasRoom(key.owner) || len(t.buckets) >= t.sweepSize) && now-t.lastSweep >= sweepInterval {
+		t.sweep(now)
+	}
+	if t.hasRoom(key.owner) {
+		return key
+	}
+	if _, ok := t.buckets[key.owner]; ok || len(t.buckets) < maxBuckets {
+		return bucketKey{id: key.owner, owner: key.owner}
+	}
+	return spareKey
+}
+
+func (t *bucketTable) hasRoom(owner uint64) bool {
+	return t.countByOwner[owner] < maxBuckets-len(t.buckets)
+}
+
+// sweep removes the buckets that are full.
+func (t *bucketTable) sweep(now time.Duration) {
+	for id, b := range t.buckets {
+		if b.fullAt > now {
+			continue
+		}
+		delete(t.buckets, id)
+		if t.countByOwner[b.owner]--; t.countByOwner[b.owner] == 0 {
+			delete(t.countByOwner, b.owner)
+		}
+	}
+	t.lastSweep, t.sweepSize = now, 2*len(t.buckets)
+}
+
+// take removes a token from the bucket that check returned.
+func (t *bucketTable) take(key bucketKey, r rate, now time.Duration) {
+	if key == spareKey {
+		t.spareFullAt = max(t.spareFullAt, now) + r.interval
+		return
+	}
+	b, ok := t.buckets[key.id]
+	if !ok {
+		if t.buckets == nil {
+			t.buckets, t.countByOwner = map[uint64]bucket{}, map[uint64]int{}
+		}
+		b.owner = key.owner
+		t.countByOwner[key.owner]++
+	}
+	b.fullAt = max(b.fullAt, now) + r.interval
+	t.buckets[key.id] = b
+}

@@ -1,0 +1,108 @@
+package callerlimit
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/net/http/httpguts"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+)
+
+// A per says which requests share a bucket.
+type grouping struct {
+	kind   string   // "", "client", "namespace", "header" or "claim"
+	header string   // in lowercase
+	claim  []string // the path of a nested claim
+}
+
+func parseGrouping(text string) (grouping, error) {
+	kind, name, hasName := strings.Cut(text, ":")
+	p := grouping{kind: strings.ToLower(strings.TrimSpace(kind))}
+	name = strings.TrimSpace(name)
+	switch {
+	case !hasName && (p.kind == "" || p.kind == "client" || p.kind == "namespace"):
+		return p, nil
+	case p.kind == "header" && httpguts.ValidHeaderFieldName(name):
+		p.header = strings.ToLower(name)
+		return p, nil
+	case p.kind == "claim":
+		p.claim = []string{name}
+		if strings.HasPrefix(name, "[") && strings.HasSuffix(name, "]") {
+			p.claim = strings.Split(name[1:len(name)-1], "][")
+		}
+		if !slices.Contains(p.claim, "") {
+			return p, nil
+		}
+	}
+	return p, fmt.Errorf(`invalid value %q: must be "client", "namespace", "header:NAME" or "claim:NAME"`, text)
+}
+
+func (p grouping) String() string {
+	switch p.kind {
+	case "header":
+		return "header " + p.header
+	case "claim":
+		return "claim [" + strings.Join(p.claim, "][") + "]"
+	}
+	return p.kind
+}
+
+// value returns the request's bucket within its Service. ok is false if the
+// request is limited by its client's identity. A value is unique only within its
+// scope, and no scope equals an identity.
+func (p grouping) bucketValue(r *extend.Request) (scope, value string, ok bool) {
+	switch p.kind {
+	case "":
+		return "", "all", true
+	case "namespace":
+		// The certificate proves this prefix: spiffe://TRUST-DOMAIN/ns/NAMESPACE.
+		value, _, ok = strings.Cut(extension.Unwrap(r).Record.PeerPrincipal, "/sa/")
+		return "", value, ok
+	case "header":
+		value, _ = extension.Unwrap(r).Request.Joined(p.header)
+		return "", value, value != ""
+	case "claim":
+		// Istio stores the claims of a verified JWT here.
+		claims := extension.Unwrap(r).Metadata.Get("envoy.filters.http.jwt_authn", "payload").GetStructValue()
+		value = claimString(filter.Walk(claims, p.claim))
+		return claims.GetFields()["iss"].GetStringValue(), value, value != ""
+	}
+	return "", "", false
+}
+
+func claimString(v *structpb.Value) string {
+	switch v.GetKind().(type) {
+	case nil, *structpb.Value_NullValue:
+		return ""
+	case *structpb.Value_StringValue:
+		return v.GetStringValue()
+	}
+	return fmt.Sprint(v.AsInterface())
+}
+
+// maxLoggedValue limits how much of a client's text appears in the log.
+const maxLoggedValue = 64
+
+// caller describes who sent the request.
+func (p grouping) describeCaller(r *extend.Request) string {
+	client := r.Client()
+	caller := cmp.Or(client.Identity, client.Address)
+	_, value, ok := p.bucketValue(r)
+	if !ok || p.kind != "header" && p.kind != "claim" || isCredential(p.header) {
+		return caller
+	}
+	return fmt.Sprintf("%s with %s %q", caller, p, value[:min(len(value), maxLoggedValue)])
+}
+
+// isCredential reports whether a header probably holds a secret, which must not be
+// logged.
+func isCredential(header string) bool {
+	return slices.ContainsFunc([]string{"auth", "cookie", "credential", "jwt", "key", "pass", "secret", "session", "token"},
+		func(word string) bool { return strings.Contains(header, word) })
+}

@@ -1,0 +1,174 @@
+package compressor
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// choice is what the compressors of a chain decide together: which of them compresses an answer.
+type negotiation struct {
+	participants []participant // in the chain's order
+	decided      bool
+	encoding     string
+	outcome      negotiationOutcome
+}
+
+// member is a compressor that has seen the request.
+type participant struct {
+	filter            *httpFilter
+	codec             *codec
+	responseEnabled   bool   // they are to be compressed
+	acceptEncoding    string // the client's accept-encoding
+	hasAcceptEncoding bool   // there is one
+
+	encoders []*encoder // of the request, and of the answer
+}
+
+// reason is what counters say of a choice.
+type negotiationOutcome uint8
+
+const (
+	outcomeInvalid negotiationOutcome = iota
+	outcomeIdentity
+	outcomeWildcard
+	outcomeUsed
+	outcomeOvershadowed // another compressor is used
+	numOutcomes
+)
+
+// counters are those of a compressor's answers that go by accept-encoding.
+type negotiationCounters struct {
+	noAcceptHeader, skippedForETag *metrics.Counter
+	byOutcome                      [numOutcomes]*metrics.Counter
+}
+
+func newNegotiationCounters(stats *metrics.Stats, base string) negotiationCounters {
+	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
+	return negotiationCounters{c("no_accept_header"), c("not_compressed_etag"), [numOutcomes]*metrics.Counter{
+		outcomeInvalid: c("header_not_valid"), outcomeIdentity: c("header_identity"), outcomeWildcard: c("header_wildcard"),
+		outcomeUsed: c("header_compressor_used"), outcomeOvershadowed: c("header_compressor_overshadowed"),
+	}}
+}
+
+var negotiationPool = sync.Pool{New: func() any { return new(negotiation) }}
+
+// together is the owner of a request's choice, which belongs to no single filter.
+type negotiationKey struct{}
+
+func joinNegotiation(x *filter.Exchange, m participant) {
+	c, ok := x.Local(negotiationKey{}).(*negotiation)
+	if !ok {
+		c = negotiationPool.Get().(*negotiation)
+		x.SetLocal(negotiationKey{}, c)
+	}
+	c.participants = append(c.participants, m)
+}
+
+func releaseNegotiation(x *filter.Exchange) {
+	if c, ok := x.Local(negotiationKey{}).(*negotiation); ok {
+		x.SetLocal(negotiationKey{}, nil)
+		for i := range c.participants {
+			m := &c.participants[i]
+			for _, e := range m.encoders {
+				m.codec.encoderPool.Put(e)
+			}
+		}
+		clear(c.participants)
+		*c = negotiation{participants: c.participants[:0]}
+		negotiationPool.Put(c)
+	}
+}
+
+func findParticipant(x *filter.Exchange, f *httpFilter) (*negotiation, *participant) {
+	c, ok := x.Local(negotiationKey{}).(*negotiation)
+	if !ok {
+		return nil, nil
+	}
+	for i := range c.participants {
+		if c.participants[i].filter == f {
+			return c, &c.participants[i]
+		}
+	}
+	return nil, nil
+}
+
+// chooses tells whether m is to compress the answer. The first that asks, the last of the chain, decides for all.
+func (c *negotiation) isSelected(x *filter.Exchange, m *participant) bool {
+	count := &m.filter.counters
+	if !m.hasAcceptEncoding {
+		count.noAcceptHeader.Inc()
+		return false
+	}
+	if !c.decided {
+		c.decided = true
+		c.encoding, c.outcome = c.selectEncoding(x, m.acceptEncoding)
+	}
+	selected, outcome := c.encoding == m.codec.encoding, c.outcome
+	if outcome == outcomeUsed && !selected {
+		outcome = outcomeOvershadowed
+	}
+	count.byOutcome[outcome].Inc()
+	return selected
+}
+
+// choose reads accept-encoding as Envoy does: names are compared as they stand, and of those with the highest weight the first counts, or
+// the last whose compressor is to be preferred.
+func (c *negotiation) selectEncoding(x *filter.Exchange, accept string) (string, negotiationOutcome) {
+	var available []string // encodings of those that compress this content type
+	var preferred []string
+	for i := range c.participants {
+		m := &c.participants[i]
+		if !m.filter.response.allowsContentType(&x.Response.Fields) {
+			continue
+		}
+		if m.filter.chooseFirst {
+			preferred = append(preferred, m.codec.encoding)
+		}
+		available = append(available, m.codec.encoding)
+	}
+	type offer struct {
+		name   string
+		weight float64
+	}
+	var offers []offer
+	for part := range strings.SplitSeq(accept, ",") {
+		name, parameter, _ := strings.Cut(part, ";")
+		o := offer{strings.TrimSpace(name), 1}
+		if q, value, ok := strings.Cut(parameter, "="); ok && strings.EqualFold(strings.TrimSpace(q), "q") {
+			var err error
+			if o.weight, err = strconv.ParseFloat(strings.TrimSpace(value), 32); err != nil {
+				continue
+			}
+		}
+		if part != "" {
+			offers = append(offers, o)
+		}
+	}
+	candidates := slices.DeleteFunc(available, func(name string) bool { return slices.Contains(offers, offer{name, 0}) }) // weight 0: not this one
+	if len(candidates) == 0 {
+		return "", outcomeInvalid
+	}
+	best := offer{}
+	for _, o := range offers {
+		if o.weight < best.weight || o.weight == best.weight && (o.weight == 0 || !slices.Contains(preferred, o.name)) {
+			continue
+		}
+		if o.name == "identity" || o.name == "*" || slices.Contains(candidates, o.name) {
+			best = o
+		}
+	}
+	switch {
+	case best.weight == 0:
+		return "", outcomeInvalid
+	case best.name == "identity":
+		return "", outcomeIdentity
+	case best.name == "*":
+		return candidates[0], outcomeWildcard
+	}
+	return best.name, outcomeUsed
+}

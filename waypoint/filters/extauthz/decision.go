@@ -1,0 +1,216 @@
+package extauthz
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net/http"
+	"strconv"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// The details of answers.
+const (
+	detailsDenied  = "ext_authz_denied"
+	detailsError   = "ext_authz_error"
+	detailsInvalid = "ext_authz_invalid"
+)
+
+// Request asks the service.
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	routeConfig, _ := x.PerRoute(f.Name()).(*perRoute)
+	if routeConfig != nil && routeConfig.disabled {
+		return filter.Continue
+	}
+	if enabled := f.enabledFraction.Sample(); !enabled || f.enabledMatcher != nil && !f.enabledMatcher.Match(x.Metadata.Get) {
+		f.counters.disabled.Inc()
+		if f.denyAtDisable {
+			return f.failClosed(x, f.errorStatus, detailsError, "the filter is disabled and deny_at_disable is set")
+		}
+		return filter.Continue
+	}
+	if r := x.Record; r.Wanted&telemetry.WantPolicyTime != 0 {
+		if r.Timing.PolicyStart == 0 {
+			r.Timing.PolicyStart = telemetry.At(time.Since(r.Start))
+		}
+		defer func() { r.Timing.PolicyEnd = telemetry.At(time.Since(r.Start)) }()
+	}
+	return f.authorize(x, routeConfig)
+}
+
+func (f *httpFilter) authorize(x *filter.Exchange, routeConfig *perRoute) filter.Action {
+	q := checkInput{service: f.service}
+	settings := f.body
+	if routeConfig != nil {
+		q.service = cmp.Or(routeConfig.service, q.service)
+		if routeConfig.body != nil {
+			settings = *routeConfig.body
+		}
+		if routeConfig.disableBody {
+			settings.limit = 0
+		}
+	}
+	r, routeCluster := x.Route()
+	if r, _ := r.(*route.Route); r != nil {
+		q.routeMetadata = r.Metadata
+	}
+	if settings.limit > 0 && x.Request.Upgrade == "" && x.Request.Method != http.MethodConnect {
+		tooLong, err := q.readBody(x, settings)
+		switch {
+		case err != nil:
+			return filter.Abandon
+		case tooLong: // failure_mode_allow does not help, in Envoy neither
+			reply := callout.PayloadTooLargeReply(strconv.Itoa(settings.limit))
+			reply.Cause = failures.AuthorizationLimit
+			return x.Reply(reply)
+		}
+	}
+	q.extensions = f.contextExtensions(x, routeConfig)
+	began := time.Now()
+	a, err := q.service.check(x, f, &q)
+	if errors.Is(err, callout.ErrAborted) {
+		return filter.Abandon
+	}
+	f.recordCallResult(q.service.clusterName(), err)
+	if err != nil {
+		a = &checkResult{outcome: outcomeError, errorReason: err.Error()}
+	}
+	return f.applyResult(x, a, routeCluster, time.Since(began))
+}
+
+// extensions merges context_extensions: what is more specific wins.
+func (f *httpFilter) contextExtensions(x *filter.Exchange, routeConfig *perRoute) map[string]string {
+	if routeConfig == nil {
+		return nil
+	}
+	out := map[string]string{}
+	for _, c := range route.FilterConfigs(x, f.Name()) {
+		if p, ok := c.(*perRoute); ok {
+			maps.Copy(out, p.extensions)
+		}
+	}
+	return out
+}
+
+// obey does what the service says.
+func (f *httpFilter) applyResult(x *filter.Exchange, a *checkResult, routeCluster string, elapsed time.Duration) filter.Action {
+	if a.hasUnknownAction && f.validateMutations {
+		return f.rejectInvalidResponse(x, routeCluster, "a header has an unknown append_action")
+	}
+	f.storeMetadata(x, a, elapsed)
+	if f.shadow && a.outcome != outcomeAllowed {
+		return f.recordShadowResult(x, a, routeCluster)
+	}
+	switch a.outcome {
+	case outcomeAllowed:
+		if err := f.applyMutations(x, a); err != nil {
+			return f.rejectInvalidResponse(x, routeCluster, err.Error())
+		}
+		f.counters.inc("ok", routeCluster)
+		f.recordDecision(x, true, "allowed by the authorization service")
+		if f.shadow {
+			f.storeShadowDecision(x, shadowDecision{Result: "OK", Status: http.StatusOK})
+		}
+		if len(a.responseHeaders) > 0 {
+			x.SetLocal(f, a.responseHeaders)
+		}
+		return filter.Continue
+	case outcomeDenied:
+		f.counters.inc("denied", routeCluster)
+		if err := f.validateHeaders("header", a.replyMutations); err != nil {
+			return f.rejectInvalidResponse(x, routeCluster, err.Error())
+		}
+		body := a.body
+		if f.maxDeniedBodyBytes > 0 && len(body) > f.maxDeniedBodyBytes {
+			body = body[:f.maxDeniedBodyBytes]
+		}
+		status := statusOr(a.status, http.StatusForbidden)
+		f.recordDecision(x, false, deniedReason(status))
+		return x.Reply(filter.Reply{Status: status, Body: body, Details: detailsDenied, Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders()})
+	}
+	f.counters.inc("error", routeCluster)
+	if f.failOpen {
+		f.counters.inc("failure_mode_allowed", routeCluster)
+		if f.addFailureHeader {
+			x.Request.Fields.Append("x-envoy-auth-failure-mode-allowed", "true")
+		}
+		f.recordDecision(x, true, "the authorization service failed, and failure_mode_allow is set: "+a.errorReason)
+		return filter.Continue
+	}
+	if err := f.validateHeaders("header", a.replyMutations); err != nil {
+		return f.rejectInvalidResponse(x, routeCluster, err.Error())
+	}
+	f.recordDecision(x, false, failedReasonPrefix+a.errorReason)
+	return x.Reply(filter.Reply{Status: statusOr(a.status, f.errorStatus), Body: a.body, Details: detailsError,
+		Flag: telemetry.FlagUnauthorizedExternalService, Headers: a.replyHeaders(), Cause: failures.AuthorizationService, Reason: a.errorReason})
+}
+
+// invalid answers for a service whose answer cannot be obeyed.
+func (f *httpFilter) rejectInvalidResponse(x *filter.Exchange, routeCluster, reason string) filter.Action {
+	f.counters.inc("invalid", routeCluster)
+	return f.failClosed(x, http.StatusInternalServerError, detailsInvalid, "invalid response from the authorization service: "+reason)
+}
+
+// refuse answers for a request that may not pass whatever the service says of it, with shadow_mode neither.
+func (f *httpFilter) failClosed(x *filter.Exchange, status int, details, reason string) filter.Action {
+	f.recordDecisionAs(x, false, false, reason)
+	return x.Reply(filter.Reply{Status: status, Details: details, Flag: telemetry.FlagUnauthorizedExternalService,
+		Cause: failures.AuthorizationService, Reason: reason})
+}
+
+// keepMetadata takes over the metadata that the service sends; of a request that may pass it also says how long the service took.
+func (f *httpFilter) storeMetadata(x *filter.Exchange, a *checkResult, elapsed time.Duration) {
+	if len(a.metadata.GetFields()) == 0 {
+		return
+	}
+	if f.ignoreMetadata {
+		f.counters.inc("ignored_dynamic_metadata", "")
+		return
+	}
+	x.Metadata.Merge(metadataNamespace, a.metadata)
+	if a.outcome == outcomeAllowed {
+		x.Metadata.Set(metadataNamespace, "ext_authz_duration", structpb.NewNumberValue(float64(elapsed.Milliseconds())))
+	}
+}
+
+const failedReasonPrefix = "the authorization service failed: "
+
+func deniedReason(status int) string {
+	return "denied by the authorization service with status " + strconv.Itoa(status)
+}
+
+// tell writes down what came of the question.
+func (f *httpFilter) recordDecision(x *filter.Exchange, allowed bool, reason string) {
+	f.recordDecisionAs(x, allowed, f.shadow, reason)
+}
+
+func (f *httpFilter) recordDecisionAs(x *filter.Exchange, allowed, dryRun bool, reason string) {
+	policy := f.matchedPolicy(&x.Metadata)
+	r := f.decisionFor(policy, allowed, dryRun)
+	if allowed && x.Record.Wanted&telemetry.WantReasons == 0 {
+		reason = ""
+	} else {
+		reason = r.Reason() + ": " + reason
+	}
+	f.Denials.RecordRequest(x, r, reason)
+	if !dryRun {
+		x.Record.Policy = policy
+	}
+}
+
+// Response changes the response's head as the service said when it let the request pass.
+func (f *httpFilter) Response(x *filter.Exchange) {
+	if list, ok := x.Local(f).([]headerMutation); ok {
+		for i := range list {
+			list[i].apply(&x.Response.Fields)
+		}
+	}
+}

@@ -1,0 +1,251 @@
+package extauthz
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// What becomes of a request, and of its response, by what the service says. The endpoint's answer has x-pod=1.
+func TestCheckResponseIsApplied(t *testing.T) {
+	const (
+		strict, reroute = `,"validate_mutations":true`, `,"clear_route_cache":true`
+		passes          = "passes GET /?b=2 shop.example x-a=1, and back "
+		invalid         = `answers 500 ext_authz_invalid, GRPC 0: UAEX ""`
+		badHeader       = `"headers":[{"header":{"key":"x:","value":"a"}}]`
+	)
+	back := func(name, how string) string {
+		return `{"ok_response":{"response_headers_to_add":[{"header":{"key":"` + name + `","value":"2"},` + how + `}]}}`
+	}
+	query := func(key, value string) string {
+		return `{"ok_response":{"query_parameters_to_set":[{"key":"` + key + `","value":"` + value + `"}]}}`
+	}
+	w := newTestEnv(t)
+	for _, c := range []struct{ config, response, want string }{
+		{"", back("x-pod", `"append_action":"APPEND_IF_EXISTS_OR_ADD"`), passes + "x-pod=1 x-pod=2"},
+		{"", back("x-pod", `"append_action":"ADD_IF_ABSENT"`), passes + "x-pod=1"},
+		{"", back("x-new", `"append_action":"ADD_IF_ABSENT"`), passes + "x-pod=1 x-new=2"},
+		{"", back("x-pod", `"append_action":"OVERWRITE_IF_EXISTS"`), passes + "x-pod=2"},
+		{"", back("x-new", `"append_action":"OVERWRITE_IF_EXISTS"`), passes + "x-pod=1"},
+		{"", back("x-pod", `"append_action":"OVERWRITE_IF_EXISTS_OR_ADD"`), passes + "x-pod=2"},
+		{"", back("x-pod", `"append_action":-1`), passes + "x-pod=1"},
+		{"", back("x-pod", `"append":false`), passes + "x-pod=2"},
+		{"", back("x-pod", `"append":true,"append_action":"OVERWRITE_IF_EXISTS"`), passes + "x-pod=1 x-pod=2"}, // the older field comes first
+		{"", back("x:", `"append":true`), passes + "x-pod=1"},
+		{"", back("content-length", `"append":true`), passes + "x-pod=1"},
+
+		{reroute, `{}`, passes + "x-pod=1"},
+		{reroute, `{"ok_response":{"headers_to_remove":["x-a"]}}`, "passes GET /?b=2 shop.example, and back x-pod=1, by another route"},
+		{reroute, `{"ok_response":{"query_parameters_to_remove":["b"]}}`, "passes GET / shop.example x-a=1, and back x-pod=1, by another route"},
+		{"", `{"ok_response":{"query_parameters_to_set":[{"key":"a","value":"1"}],"query_parameters_to_remove":["b"]}}`, "passes GET /?a=1 shop.example x-a=1, and back x-pod=1"},
+		{"", query("a&", "1"), invalid},
+		{"", query("a", "1#"), invalid},
+		{strict, query("a", "1"), "passes GET /?a=1&b=2 shop.example x-a=1, and back x-pod=1"},
+		{strict, query("%20", "1"), invalid},
+		{strict, query("a", "%20"), invalid},
+
+		{"", `{"status":{"code":7},"denied_response":{` + badHeader + `}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
+		{"", `{"status":{"code":7},"error_response":{` + badHeader + `}}`, `answers 403 ext_authz_error, GRPC 0: UAEX ""`},
+		{strict, `{"status":{"code":7},"error_response":{` + badHeader + `}}`, invalid},
+		{"", `{"status":{"code":7},"denied_response":{"status":{"code":199}}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
+		{"", `{"status":{"code":7},"denied_response":{"status":{"code":599}}}`, `answers 599 ext_authz_denied, GRPC 0: UAEX ""`},
+		{"", `{"status":{"code":7},"denied_response":{"status":{"code":600}}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX ""`},
+		{`,"max_denied_response_body_bytes":1`, `{"status":{"code":7},"denied_response":{"body":"no"}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX "n"`},
+		{`,"max_denied_response_body_bytes":9`, `{"status":{"code":7},"denied_response":{"body":"no"}}`, `answers 403 ext_authz_denied, GRPC 0: UAEX "no"`},
+		{`,"failure_mode_allow":true`, `{"status":{"code":7},"error_response":{}}`, passes + "x-pod=1"},
+	} {
+		w.setResponse(c.response)
+		if got := runAndDescribe(w.grpcFilter("grpc", c.config), New("GET", "/?b=2", "x-a: 1")); got != c.want {
+			t.Errorf("%s%s:\n got %s\nwant %s", c.response, c.config, got, c.want)
+		}
+	}
+}
+
+// Which characters a service may put into a query, and which of them with validate_mutations.
+func TestAllowedQueryCharacters(t *testing.T) {
+	var plain, strict strings.Builder
+	for i := range 256 {
+		s := string([]byte{byte(i)})
+		if isQuerySafe(s) && isQuerySafe("a"+s) {
+			plain.WriteString(s)
+		}
+		if isUnreserved(s) && isUnreserved("a"+s) {
+			strict.WriteString(s)
+		}
+		if isQuerySafe(s) != isQuerySafe("a"+s) || isUnreserved(s) != isUnreserved("a"+s) {
+			t.Errorf("it matters where %q stands", s)
+		}
+	}
+	if want := `!"$%'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[\]^_` + "`abcdefghijklmnopqrstuvwxyz{|}~"; plain.String() != want {
+		t.Errorf("%q, want %q", plain.String(), want)
+	}
+	if want := "*-.0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ_abcdefghijklmnopqrstuvwxyz"; strict.String() != want {
+		t.Errorf("validated: %q, want %q", strict.String(), want)
+	}
+}
+
+// An answer that cannot be obeyed names the part that is at fault.
+func TestInvalidResponseReason(t *testing.T) {
+	w := newTestEnv(t)
+	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
+	for _, c := range []struct{ config, response, want string }{
+		{``, `"query_parameters_to_set":[{"key":"a","value":"b c"}]`, `query parameter "a" is not URL-encoded`},
+		{`,"validate_mutations":true`, `"query_parameters_to_set":[{"key":"a","value":"b/c"}]`, `query parameter "a" contains reserved characters`},
+		{forbidden, `"headers":[{"header":{"key":"x-a","value":"1"}}]`, `not allowed to set header "x-a"`},
+		{forbidden, `"headers_to_remove":["x-a"]`, `not allowed to remove header "x-a"`},
+	} {
+		w.setResponse(`{"ok_response":{` + c.response + `}}`)
+		x := New("GET", "/")
+		w.grpcFilter("grpc", c.config).Request(x)
+		if r := x.TakeReply(); r.Cause != failures.AuthorizationService || r.Reason != "invalid response from the authorization service: "+c.want {
+			t.Errorf("%s: %v, %s", c.response, r.Cause, r.Reason)
+		}
+	}
+}
+
+// The record names the policy that had the service asked, or else the filter. It says why a request passed only if somebody wants to know.
+func TestDecisionIsRecorded(t *testing.T) {
+	const (
+		mark   = "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]"
+		marked = `,"filter_enabled_metadata":{"filter":"rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}`
+		no     = `{"status":{"code":7}}`
+		broken = `{"status":{"code":7},"error_response":{}}`
+		by     = "CUSTOM policy authz matches: "
+	)
+	w := newTestEnv(t)
+	for _, c := range []struct {
+		config, response string
+		wanted           telemetry.Details
+		want, policy     string // want is "" without a verdict
+	}{
+		{``, `{}`, 0, "authz allowed: ", ""},
+		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service", ""},
+		{``, no, 0, "authz denied: " + by + "denied by the authorization service with status 403", ""},
+		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response", ""},
+		{`,"failure_mode_allow":true`, broken, telemetry.WantReasons, "authz allowed: " + by + "the authorization service failed, and failure_mode_allow is set: it returned an error response", ""},
+		{marked, `{}`, 0, "shop/ask allowed: ", mark},
+		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service with status 403", mark},
+		{marked + `,"shadow_mode":true`, no, 0, "", ""},
+	} {
+		w.setResponse(c.response)
+		x := New("GET", "/")
+		x.Record.Wanted = c.wanted
+		x.Metadata.SetString("rbac", "policy", mark)
+		w.grpcFilter("grpc", c.config).Request(x)
+		got := ""
+		if a := &x.Record.Authz; a.Verdict != nil {
+			got = a.Policy + " " + a.Result() + ": " + a.Detail
+		}
+		if got != c.want || x.Record.Policy != c.policy {
+			t.Errorf("%s%s: %q by %q, want %q by %q", c.response, c.config, got, x.Record.Policy, c.want, c.policy)
+		}
+	}
+}
+
+// The time of policy is measured only where somebody wants it, and from the first filter of policy on.
+func TestPolicyTiming(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{}`)
+	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
+	x.Record.Start = time.Now().Add(-time.Second)
+	if f.Request(x); x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
+		t.Error("measured for nobody")
+	}
+	earlier := telemetry.At(time.Millisecond)
+	x.Record.Wanted, x.Record.Timing.PolicyStart = telemetry.WantPolicyTime, earlier
+	if f.Request(x); x.Record.Timing.PolicyStart != earlier || x.Record.Timing.PolicyEnd <= earlier {
+		t.Errorf("from %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
+	}
+}
+
+// Metadata says how long the service took only if the request may pass, and the service has sent some.
+func TestDurationMetadata(t *testing.T) {
+	w := newTestEnv(t)
+	for response, want := range map[string]bool{`{"dynamic_metadata":{"a":"b"}}`: true, `{"dynamic_metadata":{"a":"b"},"status":{"code":7}}`: false, `{}`: false} {
+		w.setResponse(response)
+		x := New("GET", "/")
+		w.grpcFilter("grpc", "").Request(x)
+		if got := x.Metadata.Get(metadataNamespace, "ext_authz_duration"); (got != nil) != want {
+			t.Errorf("%s: %v", response, got)
+		}
+	}
+}
+
+// Counters have the filter's stat_prefix, and are kept for the route's cluster too, save those of shadow_mode.
+func TestPerClusterCounters(t *testing.T) {
+	for _, c := range []struct{ cluster, config, response, want string }{
+		{"", ``, `{}`, "http.ext_authz.ok"},
+		{"pod", `,"stat_prefix":"opa"`, `{}`, "cluster.pod.ext_authz.opa.ok http.ext_authz.opa.ok"},
+		{"pod", `,"shadow_mode":true`, `{"status":{"code":7}}`, "cluster.pod.ext_authz.denied http.ext_authz.denied http.ext_authz.shadow_denied"},
+		{"pod", `,"shadow_mode":true`, `{"status":{"code":7},"error_response":{}}`, "cluster.pod.ext_authz.error http.ext_authz.error http.ext_authz.shadow_error"},
+	} {
+		w := newTestEnv(t)
+		w.setResponse(c.response)
+		x := New("GET", "/")
+		CallbacksOf(x).Cluster = c.cluster
+		w.grpcFilter("grpc", c.config).Request(x)
+		if got := w.countersAtOne(); got != c.want {
+			t.Errorf("%s%s: counted %s, want %s", c.response, c.config, got, c.want)
+		}
+	}
+}
+
+// counted names the counters that are 1.
+func (w *testEnv) countersAtOne() string {
+	w.t.Helper()
+	var all strings.Builder
+	if err := w.stats.WriteText(&all, nil); err != nil {
+		w.t.Fatal(err)
+	}
+	var names []string
+	for line := range strings.Lines(all.String()) {
+		if name, ok := strings.CutSuffix(line, ": 1\n"); ok {
+			names = append(names, name)
+		}
+	}
+	return strings.Join(names, " ")
+}
+
+// How much of a body the service sees. Upgrades and tunnels have none to wait for.
+func TestRequestBodyLimit(t *testing.T) {
+	const whole, part = `{"max_request_bytes":3}`, `{"max_request_bytes":1,"allow_partial_message":true}`
+	w := newTestEnv(t)
+	w.setResponse(`{}`)
+	for _, c := range []struct {
+		settings, method, upgrade, length, body string
+		want                                    string // the body, its size and whether it is partial; or "too long"
+	}{
+		{whole, "POST", "", "3", "abc", "abc 0 false"},
+		{whole, "POST", "", "", "abc", "abc 0 false"},
+		{whole, "POST", "", "", "abcd", "too long"},
+		{whole, "POST", "", "4", "a", "too long"}, // the rest is not waited for
+		{part, "POST", "", "4", "abcd", "a 4 true"},
+		{part, "POST", "", "1", "a", "a 0 false"},
+		{whole, "GET", "websocket", "", "abcd", " 0 "},
+		{whole, http.MethodConnect, "", "", "abcd", " 0 "},
+	} {
+		x := New(c.method, "/")
+		if c.length != "" {
+			x.Request.Fields.Append("content-length", c.length)
+		}
+		x.Request.Upgrade, CallbacksOf(x).Body = c.upgrade, []byte(c.body)
+		got := "too long"
+		if w.grpcFilter("grpc", `,"with_request_body":`+c.settings).Request(x) == filter.Continue {
+			checks := w.requests()
+			h := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp()
+			got = fmt.Sprint(h.GetBody(), " ", h.GetSize(), " ", h.GetHeaders()[partialBodyHeader])
+		} else if r := x.TakeReply(); r.Status != http.StatusRequestEntityTooLarge || r.Cause != failures.AuthorizationLimit || r.Reason != "3" {
+			t.Errorf("%+v: %+v", c, r)
+		}
+		if got != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}

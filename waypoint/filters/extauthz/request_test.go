@@ -1,0 +1,196 @@
+package extauthz
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
+)
+
+// What a service gets to know of a request where everything is wanted, and that it is little by default.
+func TestCheckRequestAttributes(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{}}`)
+	sentAttributes := func(config string) string {
+		x := New("GET", "/\xff", "x-envoy-downstream-service-cluster: web\xc0", "x-a: 1", "x-a: \xe2\x82\xac\xff")
+		x.Conn.RequestedServerName = "shop.example"
+		x.Metadata.SetString("mine", "key", "of the request")
+		CallbacksOf(x).MatchedRoute = &route.Route{Metadata: ParseJSON(t, &corev3.Metadata{}, `{"filter_metadata":{"mine":{"key":"of the route"}},"typed_filter_metadata":{"mine":{"@type":"type.googleapis.com/google.protobuf.StringValue","value":"typed"}}}`)}
+		x.Record.Wanted = telemetry.WantPolicyTime
+		x.Record.Start = time.Now().Add(-time.Second)
+		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
+			t.Fatalf("%s: %+v", config, x.TakeReply())
+		}
+		if r := x.Record.Timing; r.PolicyStart < telemetry.At(time.Second) || r.PolicyEnd < r.PolicyStart {
+			t.Errorf("policy took from %v to %v", r.PolicyStart, r.PolicyEnd)
+		}
+		checks := w.requests()
+		a := checks[len(checks)-1].GetAttributes()
+		h := a.GetRequest().GetHttp()
+		if h.GetPath() != "/!" || a.GetSource().GetService() != "web!" || h.GetHeaders()["x-a"] != "1,€!" {
+			t.Errorf("%+v", a)
+		}
+		var got []string
+		for name, is := range map[string]bool{
+			"SNI":              a.GetTlsSession().GetSni() == "shop.example",
+			"metadata":         a.GetMetadataContext().GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the request",
+			"route":            a.GetRouteMetadataContext().GetFilterMetadata()["mine"].GetFields()["key"].GetStringValue() == "of the route",
+			"typed":            strings.HasSuffix(a.GetRouteMetadataContext().GetTypedFilterMetadata()["mine"].GetTypeUrl(), "StringValue"),
+			"more than wanted": len(a.GetMetadataContext().GetFilterMetadata())+len(a.GetRouteMetadataContext().GetFilterMetadata())+len(a.GetRouteMetadataContext().GetTypedFilterMetadata()) > 3,
+		} {
+			if is {
+				got = append(got, name)
+			}
+		}
+		return strings.Join(slices.Sorted(slices.Values(got)), " ")
+	}
+	if got := sentAttributes(""); got != "" {
+		t.Errorf("by default: %s", got)
+	}
+	if got := sentAttributes(`,"include_tls_session":true,"metadata_context_namespaces":["mine","none"],"route_metadata_context_namespaces":["mine","none"],"route_typed_metadata_context_namespaces":["mine","none"]`); got != "SNI metadata route typed" {
+		t.Errorf("all: %s", got)
+	}
+}
+
+// The same of a connection. One whose address is not known is asked about without it.
+func TestConnectionCheckAttributes(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{}`)
+	for config, want := range map[string]bool{"": false, `,"include_tls_session":true,"metadata_context_namespaces":["mine","none"]`: true} {
+		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"grpc"},"timeout":"60s"}`+config+`}`))
+		if !f.(filter.ServerNameReader).ReadsServerName() {
+			t.Error("the service would not be told the name")
+		}
+		c := New("GET", "/").Conn
+		c.RequestedServerName, c.Remote = "shop.example", netip.AddrPort{}
+		c.Metadata.SetString("mine", "key", "value")
+		if f.Connect(c) != nil || len(c.PendingChecks) != 1 || c.PendingChecks[0].Run(t.Context()) != nil {
+			t.Fatal("refused")
+		}
+		checks := w.requests()
+		a := checks[len(checks)-1].GetAttributes()
+		if a.GetDestination().GetService() != "shop.example" || a.GetSource().GetAddress() != nil || a.GetDestination().GetAddress().GetSocketAddress().GetPortValue() != 80 ||
+			(a.GetTlsSession().GetSni() == "shop.example") != want || (a.GetMetadataContext().GetFilterMetadata()["mine"] != nil) != want || len(a.GetMetadataContext().GetFilterMetadata()) > 1 {
+			t.Errorf("%s: %+v", config, a)
+		}
+	}
+}
+
+// What becomes of a connection when the service fails, or says no, by what the filter is set to; and what is counted.
+func TestConnectionOutcomesAndCounters(t *testing.T) {
+	for _, c := range []struct {
+		cluster, config, response string
+		passes                    bool
+		counted                   string
+	}{
+		{"grpc", ``, `{}`, true, "ok total"},
+		{"grpc", ``, `{"status":{"code":7}}`, false, "cx_closed denied total"},
+		{"grpc", ``, `{"status":{"code":13},"error_response":{}}`, false, "cx_closed error total"},
+		{"closed", ``, ``, false, "cx_closed error total"},
+		{"closed", `,"failure_mode_allow":true`, ``, true, "error failure_mode_allowed total"},
+		{"grpc", `,"failure_mode_allow":true`, `{"status":{"code":7}}`, false, "cx_closed denied total"},
+		{"grpc", `,"shadow_mode":true`, `{"status":{"code":7}}`, true, "denied total"},
+		{"closed", `,"shadow_mode":true`, ``, true, "error total"},
+	} {
+		w := newTestEnv(t)
+		w.setResponse(c.response)
+		f := MustCompile(t, Network(w.deps), "authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"`+c.cluster+`"},"timeout":"60s"}`+c.config+`}`))
+		conn := New("GET", "/").Conn
+		f.Connect(conn)
+		if passes := conn.PendingChecks[0].Run(t.Context()) == nil; passes != c.passes {
+			t.Errorf("%s%s %s: passes %t", c.cluster, c.config, c.response, passes)
+		}
+		var got []string
+		for _, name := range []string{"cx_closed", "denied", "disabled", "error", "failure_mode_allowed", "ok", "total"} {
+			if n, _ := w.stats.Lookup("ext_authz.tcp." + name); n == 1 {
+				got = append(got, name)
+			}
+		}
+		if s := strings.Join(got, " "); s != c.counted {
+			t.Errorf("%s%s %s: counted %s, want %s", c.cluster, c.config, c.response, s, c.counted)
+		}
+	}
+}
+
+// Which headers the service may set and remove. One that it may not is left as it is, or the request is refused where the rules say so.
+func TestMutationRules(t *testing.T) {
+	for _, c := range []struct {
+		rules, response string
+		want            string // of x-a in the request; "refused" for a request that does not pass
+	}{
+		{`{}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "2"},
+		{`{}`, `"headers_to_remove":["x-a"]`, ""},
+		{`{"disallow_all":true}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
+		{`{"disallow_all":true}`, `"headers_to_remove":["x-a"]`, "1"},
+		{`{"disallow_all":true,"disallow_is_error":true}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "refused"},
+		{`{"disallow_all":true,"disallow_is_error":true}`, `"headers_to_remove":["x-a"]`, "refused"},
+		{`{"disallow_all":true,"allow_expression":{"regex":"x-."}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "2"},
+		{`{"disallow_all":true,"allow_expression":{"regex":"x"}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
+		{`{"disallow_expression":{"regex":"x-."}}`, `"headers":[{"header":{"key":"x-a","value":"2"}}]`, "1"},
+	} {
+		w := newTestEnv(t)
+		w.setResponse(`{"ok_response":{` + c.response + `}}`)
+		x := New("GET", "/", "x-a: 1")
+		got := "refused"
+		if w.grpcFilter("grpc", `,"decoder_header_mutation_rules":`+c.rules).Request(x) == filter.Continue {
+			got, _ = x.Request.Get("x-a")
+		}
+		if got != c.want {
+			t.Errorf("%s %s: %q, want %q", c.rules, c.response, got, c.want)
+		}
+	}
+}
+
+// The route is chosen anew where the service changes a header that counts for it.
+func TestClearRouteCacheAfterMutation(t *testing.T) {
+	for config, want := range map[string]int{
+		``: 0, `,"clear_route_cache":true`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["X-A"]`: 1, `,"clear_route_cache":true,"clear_route_cache_headers":["x-b"]`: 0,
+	} {
+		w := newTestEnv(t)
+		w.setResponse(`{"ok_response":{"headers":[{"header":{"key":"x-a","value":"2"}}]}}`)
+		x := New("GET", "/")
+		if w.grpcFilter("grpc", config).Request(x) != filter.Continue {
+			t.Fatalf("%+v", x.TakeReply())
+		}
+		if n := CallbacksOf(x).ClearRouteCalls; n != want {
+			t.Errorf("%s: chosen anew %d times", config, n)
+		}
+	}
+}
+
+// More of what makes no filter.
+func TestInvalidNetworkAndRouteConfigIsRejected(t *testing.T) {
+	o := deps.Deps{Stats: newTestEnv(t).stats}
+	for config, want := range map[string]string{
+		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
+		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
+	} {
+		if _, err := Network(o).New("authz", ParseJSON(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp","transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}},`+config+`}`)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v; want %q", config, err, want)
+		}
+	}
+	for _, other := range []proto.Message{nil, &authzv3.ExtAuthz{}} {
+		if _, err := Network(o).New("authz", other); err == nil {
+			t.Errorf("%T makes a filter of connections", other)
+		}
+		if _, err := HTTP(o).NewRoute(other); err == nil {
+			t.Errorf("%T is taken at a route", other)
+		}
+	}
+	if _, err := HTTP(o).NewRoute(&authzv3.ExtAuthzPerRoute{}); err == nil {
+		t.Error("an empty configuration is taken at a route")
+	}
+}

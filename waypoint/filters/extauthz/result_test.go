@@ -1,0 +1,268 @@
+package extauthz
+
+import (
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+)
+
+// overHTTP is the filter with a service over HTTP.
+func filterWithHTTPService(t *testing.T, service http.HandlerFunc, config string) filter.HTTP {
+	t.Helper()
+	server := httptest.NewServer(service)
+	t.Cleanup(server.Close)
+	return MustCompile(t, HTTP(deps.Deps{Stats: metrics.NewStats(), Clusters: newClusterManager(t, staticCluster("http", server.Listener.Addr(), compiled.UpstreamHTTP1))}), "authz", ParseJSON(t, &authzv3.ExtAuthz{},
+		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"},"authorization_response":{"allowed_client_headers_on_success":{"patterns":[{"exact":"set-cookie"}]}}}`+config+`}`))
+}
+
+// What each status of a service over HTTP means. From 500 on it has failed, and said nothing about the request: the client does not see its status, and
+// with failure_mode_allow the request passes.
+func TestHTTPServiceStatusCodes(t *testing.T) {
+	for status, want := range map[int]struct {
+		details    string // "" if the request passes
+		client     int
+		passesOpen bool
+	}{
+		200: {"", 0, true},
+		201: {detailsDenied, 201, false},
+		302: {detailsDenied, 302, false},
+		401: {detailsDenied, 401, false},
+		499: {detailsDenied, 499, false},
+		500: {detailsError, 403, true},
+		501: {detailsError, 403, true},
+		503: {detailsError, 403, true},
+		599: {detailsError, 403, true},
+	} {
+		service := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }
+		x := New("GET", "/")
+		passed := filterWithHTTPService(t, service, "").Request(x) == filter.Continue
+		if r := x.TakeReply(); passed != (want.details == "") || r.Details != want.details || r.Status != want.client {
+			t.Errorf("%d: passed %v, %+v", status, passed, r)
+		}
+		if got := filterWithHTTPService(t, service, `,"failure_mode_allow":true`).Request(New("GET", "/")) == filter.Continue; got != want.passesOpen {
+			t.Errorf("%d, failure_mode_allow: passed %v", status, got)
+		}
+	}
+}
+
+// The service names headers that the request is to lose as it likes: they are gone whatever their letters.
+func TestHeadersToRemove(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{"headers_to_remove":["X-Admin","x-role"]}}`)
+	for name, f := range map[string]filter.HTTP{
+		"gRPC": w.grpcFilter("grpc", ""),
+		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set(headersToRemoveHeader, "X-Admin, x-role") }, ""),
+	} {
+		x := New("GET", "/", "x-admin: 1", "x-role: root", "x-kept: 1")
+		if f.Request(x) != filter.Continue {
+			t.Fatalf("%s: %+v", name, x.TakeReply())
+		}
+		if left := slices.Collect(maps.Keys(maps.Collect(x.Request.Fields.Lines))); !slices.Equal(left, []string{"x-kept"}) {
+			t.Errorf("%s: the endpoint gets %v", name, left)
+		}
+	}
+}
+
+// Whether the service sees the whole body is the proxy's to say, and not the client's.
+func TestClientCannotForgePartialBodyHeader(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{}}`)
+	var received atomic.Value
+	service := func(_ http.ResponseWriter, r *http.Request) {
+		received.Store(strings.Join(r.Header.Values(partialBodyHeader), ","))
+	}
+	const all = `,"allowed_headers":{"patterns":[{"prefix":"x-"}]}`
+	for _, c := range []struct{ config, body, want string }{
+		{all, "", ""},
+		{all + `,"with_request_body":{"max_request_bytes":3,"allow_partial_message":true}`, "abcdef", "true"},
+		{all + `,"with_request_body":{"max_request_bytes":9}`, "abcdef", "false"},
+	} {
+		request := func() *filter.Exchange {
+			x := New("POST", "/", partialBodyHeader+": forged")
+			if c.body != "" {
+				CallbacksOf(x).Body = []byte(c.body)
+			}
+			return x
+		}
+		if filterWithHTTPService(t, service, c.config).Request(request()) != filter.Continue || received.Load() != c.want {
+			t.Errorf("%s: over HTTP the service gets %q, want %q", c.config, received.Load(), c.want)
+		}
+		if w.grpcFilter("grpc", c.config).Request(request()) != filter.Continue {
+			t.Fatalf("%s: over gRPC it does not pass", c.config)
+		}
+		checks := w.requests()
+		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetHeaders()[partialBodyHeader]; got != c.want {
+			t.Errorf("%s: over gRPC the service gets %q, want %q", c.config, got, c.want)
+		}
+	}
+}
+
+// What the service gives one client, a cookie say, is not for the next one, whose request uses the same memory.
+func TestResponseHeadersDoNotLeakBetweenRequests(t *testing.T) {
+	w := newTestEnv(t)
+	for name, f := range map[string]filter.HTTP{
+		"gRPC": w.grpcFilter("grpc", ""),
+		"HTTP": filterWithHTTPService(t, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/first" {
+				w.Header().Set("set-cookie", "session=1")
+			}
+		}, ""),
+	} {
+		w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"set-cookie","value":"session=1"}}]}}`)
+		x := New("GET", "/first")
+		cookie := func() string {
+			x.Response = &message.Head{Status: 200}
+			f.(filter.Responder).Response(x)
+			x.ResetLocals()
+			v, _ := x.Response.Get("set-cookie")
+			return v
+		}
+		if f.Request(x) != filter.Continue || cookie() != "session=1" {
+			t.Errorf("%s: the first client does not get its cookie", name)
+		}
+		w.setResponse(`{"ok_response":{}}`)
+		x.Request.Path = "/second"
+		if f.Request(x) != filter.Continue || cookie() != "" {
+			t.Errorf("%s: the second client gets the first one's cookie", name)
+		}
+		if x.Local(f) != nil {
+			t.Errorf("%s: something is left of the request", name)
+		}
+	}
+}
+
+// An append_action of a later Envoy is left out, or with validate_mutations makes the answer one that cannot be obeyed.
+func TestUnknownAppendAction(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x-a","value":"1"},"append_action":99},{"header":{"key":"x-b","value":"1"}}]}}`)
+	f, x := w.grpcFilter("grpc", ""), New("GET", "/")
+	if f.Request(x) != filter.Continue {
+		t.Fatalf("%+v", x.TakeReply())
+	}
+	x.Response = &message.Head{Status: 200}
+	f.(filter.Responder).Response(x)
+	if _, a := x.Response.Get("x-a"); a {
+		t.Error("a header is set by an action that is not known")
+	}
+	if _, b := x.Response.Get("x-b"); !b {
+		t.Error("the other header is missing")
+	}
+	if x := New("GET", "/"); w.grpcFilter("grpc", `,"validate_mutations":true`).Request(x) != filter.Stop || x.TakeReply().Details != detailsInvalid {
+		t.Error("it passes although mutations are validated")
+	}
+}
+
+// A route may keep the body from the service, though the filter shows it.
+func TestRouteDisablesRequestBody(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{}}`)
+	f := w.grpcFilter("grpc", `,"with_request_body":{"max_request_bytes":9}`)
+	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"check_settings":{"disable_request_body_buffering":true}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, config := range map[string]any{"body": nil, "": config} {
+		x := New("POST", "/")
+		CallbacksOf(x).Body = []byte("body")
+		SetPerRoute(x, config)
+		if f.Request(x) != filter.Continue {
+			t.Fatalf("%+v", x.TakeReply())
+		}
+		checks := w.requests()
+		if got := checks[len(checks)-1].GetAttributes().GetRequest().GetHttp().GetBody(); got != want {
+			t.Errorf("the service sees %q, want %q", got, want)
+		}
+	}
+}
+
+// A route can do without the service.
+func TestRouteDisablesFilter(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"status":{"code":7}}`)
+	f := w.grpcFilter("grpc", "")
+	config, err := HTTP(w.deps).NewRoute(ParseJSON(t, &authzv3.ExtAuthzPerRoute{}, `{"disabled":true}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	x := New("GET", "/")
+	SetPerRoute(x, config)
+	if f.Request(x) != filter.Continue || len(w.requests()) != 0 {
+		t.Errorf("the service is asked %d times", len(w.requests()))
+	}
+	if f.Request(New("GET", "/")) != filter.Stop {
+		t.Error("other routes do without it, too")
+	}
+}
+
+// Headers for the client that can't be sent are left out, or the request is refused where mutations are validated.
+func TestInvalidResponseHeaders(t *testing.T) {
+	w := newTestEnv(t)
+	w.setResponse(`{"ok_response":{"response_headers_to_add":[{"header":{"key":"x:","value":"a"}}]}}`)
+	for config, want := range map[string]filter.Action{"": filter.Continue, `,"validate_mutations":true`: filter.Stop} {
+		x := New("GET", "/")
+		if got := w.grpcFilter("grpc", config).Request(x); got != want {
+			t.Errorf("%s: %v", config, got)
+		} else if got == filter.Stop && x.TakeReply().Details != detailsInvalid {
+			t.Errorf("%s: refused for another reason", config)
+		}
+	}
+}
+
+// The metadata of an answer is what policies after it see. The older field inside ok_response comes first.
+func TestDynamicMetadataFromResponse(t *testing.T) {
+	w := newTestEnv(t)
+	for response, want := range map[string]string{
+		`{"dynamic_metadata":{"user":"joe"}}`:                                                   "joe",
+		`{"dynamic_metadata":{"user":"joe"},"ok_response":{"dynamic_metadata":{"user":"ann"}}}`: "ann",
+	} {
+		w.setResponse(response)
+		x := New("GET", "/")
+		if w.grpcFilter("grpc", "").Request(x) != filter.Continue {
+			t.Fatalf("%s: %+v", response, x.TakeReply())
+		}
+		if got := x.Metadata.Get("envoy.filters.http.ext_authz", "user").GetStringValue(); got != want {
+			t.Errorf("%s: %q", response, got)
+		}
+	}
+}
+
+// Whatever comes of a question is counted, once.
+func TestEachOutcomeIsCountedOnce(t *testing.T) {
+	for _, c := range []struct{ cluster, config, response, counted string }{
+		{"grpc", ``, `{"ok_response":{}}`, "ok"},
+		{"grpc", ``, `{"status":{"code":7}}`, "denied"},
+		{"closed", ``, ``, "error"},
+		{"closed", `,"failure_mode_allow":true`, ``, "error failure_mode_allowed"},
+		{"grpc", ``, `{"ok_response":{"headers":[{"header":{"key":"x:","value":"a"}}]}}`, "invalid"},
+		{"grpc", `,"filter_enabled":{"default_value":{"numerator":0}}`, ``, "disabled"},
+		{"grpc", `,"enable_dynamic_metadata_ingestion":false`, `{"ok_response":{},"dynamic_metadata":{"a":"b"}}`, "ignored_dynamic_metadata ok"},
+	} {
+		w := newTestEnv(t)
+		w.setResponse(c.response)
+		w.grpcFilter(c.cluster, c.config).Request(New("GET", "/"))
+		var got []string
+		for _, name := range []string{"denied", "disabled", "error", "failure_mode_allowed", "ignored_dynamic_metadata", "invalid", "ok"} {
+			if n, _ := w.stats.Lookup("http.ext_authz." + name); n == 1 {
+				got = append(got, name)
+			} else if n != 0 {
+				t.Errorf("%s is counted %d times", name, n)
+			}
+		}
+		if s := strings.Join(got, " "); s != c.counted {
+			t.Errorf("%s %s %s: counted %s, want %s", c.cluster, c.config, c.response, s, c.counted)
+		}
+	}
+}

@@ -1,0 +1,44 @@
+package extproc
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+)
+
+// post asks a service over HTTP (http_service): the question is JSON in the body of a POST, and so is the answer.
+func (c *session) sendOverHTTP(q *procRequest) error {
+	body, err := protojson.Marshal(q)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, max(c.f.timeout, 1))
+	defer cancel()
+	h := &message.Head{Method: http.MethodPost, Scheme: "http", Authority: c.httpService.Authority, Path: c.httpService.Path}
+	h.Fields.CopyFrom(&c.traceHeaders)
+	h.Fields.AppendID(header.ContentType, "application/json")
+	c.f.incCounter("stream_msgs_sent")
+	head, text, err := rpc.Do(ctx, c.f.Clusters, c.httpService.Cluster, h, body)
+	if err == nil && head.Status != http.StatusOK {
+		err = fmt.Errorf("cluster %q: HTTP status %d", c.httpService.Cluster, head.Status)
+	}
+	a := &procResponse{}
+	if err == nil {
+		err = protojson.UnmarshalOptions{DiscardUnknown: true}.Unmarshal(text, a)
+	}
+	switch {
+	case ctx.Err() != nil && c.ctx.Err() == nil:
+		return errMessageTimeout
+	case err != nil:
+		c.f.incCounter("http_not_ok_resp_received")
+		return err
+	}
+	c.enqueueResponse(a)
+	return nil
+}

@@ -1,0 +1,337 @@
+package extproc
+
+import (
+	"bytes"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+
+	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+)
+
+// flow is a streamed body on its way: feed reads it and shows it to the service, and whoever sends the message on reads what the service makes of it.
+//
+// In the mode STREAMED the service says of each piece what becomes of it, and the pieces wait for that. In FULL_DUPLEX_STREAMED it has the pieces, and
+// gives others. In the mode NONE the pieces pass, and only the trailers are shown.
+type streamedBody struct {
+	session   *session
+	direction direction
+	messageMode
+	source  filter.BodySource
+	memory  *filter.Reservation // for pieces
+	sending atomic.Bool         // feed is sending a piece to the processor
+
+	// These are guarded by conversation.mu.
+	chunks          []bodyChunk    // that have come, and have not been sent on
+	queuedBytes     int            // of them
+	heldByProcessor bool           // the service has some of the body, and nobody else has
+	sourceEnded     bool           // all has come
+	sourceTrailers  *header.Fields // its trailers
+	sourceErr       error          // of from
+	closed          bool
+	// bypassed is written before the first Read, so the reader needs no lock.
+	bypassed bool
+
+	// These are the reader's.
+	started  bool
+	unread   []byte
+	done     bool
+	trailer  *header.Fields
+	replaced bool // the service has given the whole message at once
+}
+
+type bodyChunk struct {
+	bytes      []byte
+	sent       bool // the service says what becomes of it
+	receivedAt time.Time
+}
+
+// maxPieces is how much of a body may wait for the service's word.
+const maxQueuedChunkBytes = 256 << 10
+
+// flow takes the body of the current message, which must have one.
+func (c *session) newStreamedBody(s direction) *streamedBody {
+	f := &streamedBody{session: c, direction: s, messageMode: c.mode[s], source: c.x.TakeBody(), memory: c.x.Reserve()}
+	c.x.OnEnd(f.Close) // A local response may take the place of the message.
+	// The data of an upgraded connection cannot be read before the upstream has
+	// accepted the upgrade, so the first Read starts it.
+	if s == dirResponse || c.x.Request.Upgrade == "" {
+		f.start()
+	}
+	return f
+}
+
+func (f *streamedBody) start() {
+	f.started = true
+	go f.sendLoop()
+}
+
+// bypass stops sending the body to the processor, and lets it pass unchanged. It
+// reports whether a part of the body is lost because only the processor has it.
+func (f *streamedBody) bypass() (lost bool) {
+	c := f.session
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f.bypassed, c.ignored[f.direction] = true, true
+	for _, a := range c.responses[f.direction] {
+		c.queuedBytes -= queuedSize(a)
+		c.memory.Grow(-queuedSize(a))
+	}
+	c.responses[f.direction] = nil
+	// No response is awaited any more, so nothing else would end a blocked send.
+	time.AfterFunc(c.f.timeout, func() {
+		if f.sending.Load() {
+			c.cancel(errMessageTimeout)
+		}
+	})
+	c.stateChanged.Broadcast()
+	return f.heldByProcessor
+}
+
+// lost tells whether a part of the body is lost if the service says no more.
+func (f *streamedBody) isHeldByProcessor() bool {
+	f.session.mu.Lock()
+	defer f.session.mu.Unlock()
+	return f.heldByProcessor
+}
+
+// replace makes b the body, whatever comes.
+func (f *streamedBody) replace(b []byte) { f.unread, f.done, f.replaced = b, true, true }
+
+// feed shows the service the body as it comes.
+func (f *streamedBody) sendLoop() {
+	buf := make([]byte, 32<<10)
+	for {
+		n, err := 0, error(nil)
+		for n < len(buf) && err == nil { // with what is there already, the end perhaps
+			var m int
+			m, err = f.source.Read(buf[n:])
+			n += m
+			if buffered, all := f.source.Buffered(); buffered == 0 && !all {
+				break
+			}
+		}
+		if n == 0 && err == nil {
+			continue
+		}
+		if !f.sendChunk(buf[:n], err) {
+			return
+		}
+	}
+}
+
+// show shows a piece, and with io.EOF the end. false: there is nothing more to show.
+func (f *streamedBody) sendChunk(b []byte, err error) (more bool) {
+	c := f.session
+	var tail *header.Fields
+	if err == io.EOF {
+		tail = f.source.Trailer()
+	}
+	c.mu.Lock()
+	for f.queuedBytes > maxQueuedChunkBytes-len(b) && f.queuedBytes > 0 && !f.closed {
+		c.stateChanged.Wait()
+	}
+	if f.closed {
+		c.mu.Unlock()
+		return false
+	}
+	if !f.memory.Resize(f.queuedBytes + len(b)) {
+		b, tail, err = nil, nil, new(callout.NoMemoryReply("not enough memory to buffer the body for the external processor"))
+	}
+	processing := !c.stopped && !f.bypassed && f.body != extprocv3.ProcessingMode_NONE
+	last := err == io.EOF && tail == nil
+	sends := processing && (len(b) > 0 || last)
+	if f.isDuplex() && processing {
+		f.heldByProcessor = f.heldByProcessor || sends
+	} else if len(b) > 0 || sends {
+		f.chunks = append(f.chunks, bodyChunk{bytes: bytes.Clone(b), sent: sends, receivedAt: time.Now()})
+		f.queuedBytes += len(b)
+	}
+	f.sourceTrailers, f.sourceEnded = tail, err == io.EOF
+	if err != nil && err != io.EOF {
+		f.sourceErr = err
+		c.abandoned[f.direction] = c.abandoned[f.direction] || f.isDuplex() // The reader waits for the processor without a timeout.
+	}
+	stopped := c.stopped || f.bypassed
+	f.sending.Store(sends)
+	defer f.sending.Store(false)
+	c.stateChanged.Broadcast()
+	c.mu.Unlock()
+	if sends {
+		_ = c.send(c.bodyRequest(f.direction, bytes.Clone(b), last)) // it shows where the answer is waited for
+	}
+	if tail != nil && f.trailers && !stopped {
+		_ = c.send(c.trailersRequest(f.direction, tail)) // as above
+	}
+	return err == nil
+}
+
+// Read implements [filter.Source].
+func (f *streamedBody) Read(p []byte) (int, error) {
+	if !f.started {
+		f.start()
+	}
+	for len(f.unread) == 0 {
+		if f.done {
+			return 0, io.EOF
+		}
+		if err := f.nextChunk(); err != nil {
+			return 0, err
+		}
+	}
+	n := copy(p, f.unread)
+	f.unread = f.unread[n:]
+	return n, nil
+}
+
+// next waits for the next piece that goes on.
+func (f *streamedBody) nextChunk() error {
+	if f.isDuplex() && !f.bypassed && (f.isHeldByProcessor() || !f.session.isStopped()) {
+		return f.nextDuplexChunk()
+	}
+	c := f.session
+	c.mu.Lock()
+	for len(f.chunks) == 0 && !f.sourceEnded && f.sourceErr == nil && !f.closed {
+		c.stateChanged.Wait()
+	}
+	switch {
+	case f.closed:
+		c.mu.Unlock()
+		return errRequestEnded
+	case len(f.chunks) == 0 && f.sourceErr != nil:
+		c.mu.Unlock()
+		return f.sourceErr
+	case len(f.chunks) == 0:
+		c.mu.Unlock()
+		return f.finishTrailers()
+	}
+	p, stopped := f.chunks[0], c.stopped
+	c.mu.Unlock()
+	b := p.bytes
+	if p.sent && !stopped && !f.bypassed {
+		if out, err := f.processedChunk(p); err == nil {
+			b = out
+		} else if err = f.handleError(err); err != nil {
+			return err
+		}
+	}
+	c.mu.Lock()
+	f.chunks[0] = bodyChunk{}
+	f.chunks = f.chunks[1:]
+	f.queuedBytes -= len(p.bytes)
+	f.memory.Resize(f.queuedBytes)
+	c.stateChanged.Broadcast()
+	c.mu.Unlock()
+	f.unread = b
+	return nil
+}
+
+// obey waits for what the service says of a piece, and returns what goes on in its place.
+func (f *streamedBody) processedChunk(p bodyChunk) ([]byte, error) {
+	a, err := f.session.nextResponse(f.direction, max(f.session.f.timeout-time.Since(p.receivedAt), time.Nanosecond))
+	if err != nil {
+		return nil, err
+	}
+	r, err := expectResponse(f.session, f.direction, "a body", a.GetRequestBody(), a.GetResponseBody())
+	if err != nil {
+		return nil, err
+	}
+	out, changed, err := mutatedBody(r.GetResponse().GetBodyMutation())
+	if err != nil || !changed {
+		return p.bytes, err
+	}
+	return out, nil
+}
+
+// end waits for what the service says of the trailers.
+func (f *streamedBody) finishTrailers() error {
+	f.done, f.trailer = true, f.sourceTrailers
+	if f.sourceTrailers == nil || !f.trailers || f.bypassed || f.session.isStopped() {
+		return nil
+	}
+	a, err := f.session.nextResponse(f.direction, f.session.f.timeout)
+	if err == nil {
+		err = f.session.applyTrailersResponse(f.direction, f.sourceTrailers, a)
+	}
+	if err != nil {
+		return f.handleError(err)
+	}
+	return nil
+}
+
+// nextGiven waits for the next piece that the service gives.
+func (f *streamedBody) nextDuplexChunk() error {
+	a, err := f.session.nextResponse(f.direction, 0)
+	if err != nil {
+		f.session.mu.Lock()
+		failed, closed := f.sourceErr, f.closed
+		f.session.mu.Unlock()
+		switch {
+		case failed != nil:
+			return failed
+		case closed:
+			return errRequestEnded
+		}
+		return f.handleError(err)
+	}
+	r, t := a.GetRequestBody(), a.GetRequestTrailers()
+	if f.direction == dirResponse {
+		r, t = a.GetResponseBody(), a.GetResponseTrailers()
+	}
+	switch streamed := r.GetResponse().GetBodyMutation().GetStreamedResponse(); {
+	case streamed != nil:
+		f.session.f.incCounter("stream_msgs_received")
+		f.unread, f.done = streamed.GetBody(), streamed.GetEndOfStream()
+	case t != nil:
+		f.done = true
+		f.session.mu.Lock()
+		f.trailer = f.sourceTrailers
+		f.session.mu.Unlock()
+		if f.trailer == nil {
+			f.trailer = &header.Fields{}
+		}
+		if err := f.session.applyTrailersResponse(f.direction, f.trailer, a); err != nil {
+			return f.handleError(err)
+		}
+	default:
+		return f.handleError(spuriousMessageError("FULL_DUPLEX_STREAMED requires a streamed_response"))
+	}
+	if f.done {
+		f.session.mu.Lock()
+		f.heldByProcessor = false
+		f.session.mu.Unlock()
+	}
+	return nil
+}
+
+// fail says what becomes of the body after an error; nil: the rest passes as it comes.
+func (f *streamedBody) handleError(err error) error {
+	if r := f.session.replyForError(err, f.isHeldByProcessor()); r != nil {
+		return r
+	}
+	return nil
+}
+
+// Buffered implements [filter.Source].
+func (f *streamedBody) Buffered() (n int, complete bool) {
+	return len(f.unread), f.done && f.trailer == nil
+}
+
+// Trailer implements [filter.Source].
+func (f *streamedBody) Trailer() *header.Fields { return f.trailer }
+
+// Close implements [filter.Source].
+func (f *streamedBody) Close() {
+	c := f.session
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f.closed = true
+	if w := c.waiters[f.direction]; w != nil { // the reader is the only one who may wait for this message now
+		c.abandoned[f.direction] = true
+	}
+	c.stateChanged.Broadcast()
+}

@@ -1,0 +1,102 @@
+package grpcjson
+
+import (
+	"bytes"
+	"errors"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// list makes messages of the body of a call that takes many, while it passes: one of each element of a list in JSON, or of each piece of a raw body.
+type requestStream struct {
+	*transcodedCall
+	contentType string
+	memory      *filter.Reservation
+
+	element           []byte // as much of it as has come
+	depth             int    // of brackets, the list's own among them
+	inString, escaped bool
+	arrayClosed       bool
+	messageCount      int // messages
+}
+
+var errNotArray = errors.New("a streaming call requires a JSON array of messages")
+
+// Data implements [filter.Body].
+func (l *requestStream) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
+	if l.rawRequest {
+		if len(p) > 0 {
+			out, err = l.appendFrame(nil, p)
+		}
+	} else {
+		out, err = l.scan(p)
+	}
+	switch {
+	case err != nil:
+		return nil, encodeErrorReply(err)
+	case len(l.element) > l.maxRequestBytes:
+		return nil, requestTooLargeReply()
+	case !l.memory.Resize(cap(l.element) + cap(out)):
+		return nil, noMemoryReply()
+	case trailers != nil && l.depth > 0:
+		return nil, encodeErrorReply(errors.New("the body ends before the JSON array is closed"))
+	}
+	return out, nil
+}
+
+func (l *requestStream) appendFrame(out, body []byte) ([]byte, error) {
+	l.messageCount++
+	return l.appendMessage(out, body, l.contentType, l.messageCount == 1, l.memory)
+}
+
+// scan returns the messages of the elements that end in p. It only finds their ends: whether they are JSON shows when they are read.
+func (l *requestStream) scan(p []byte) (out []byte, err error) {
+	for _, c := range p {
+		switch {
+		case l.inString:
+			l.inString, l.escaped = l.escaped || c != '"', !l.escaped && c == '\\'
+		case l.depth == 0 && (c == ' ' || c == '\t' || c == '\r' || c == '\n'):
+			continue
+		case l.depth == 0 && (l.arrayClosed || c != '['):
+			return nil, errNotArray
+		case l.depth == 0:
+			l.depth++
+			continue
+		case l.depth == 1 && (c == ',' || c == ']'):
+			if out, err = l.flushElement(out); err != nil {
+				return nil, err
+			}
+			if c == ']' {
+				l.depth, l.arrayClosed = 0, true
+			}
+			continue
+		case c == '"':
+			l.inString = true
+		case c == '{' || c == '[':
+			l.depth++
+		case c == '}' || c == ']':
+			if l.depth--; l.depth == 1 { // the service need not wait for the comma
+				l.element = append(l.element, c)
+				if out, err = l.flushElement(out); err != nil {
+					return nil, err
+				}
+				continue
+			}
+			if l.depth == 0 {
+				return nil, errNotArray
+			}
+		}
+		l.element = append(l.element, c)
+	}
+	return out, nil
+}
+
+// flush appends the message of the element that has come, if one has.
+func (l *requestStream) flushElement(out []byte) ([]byte, error) {
+	text := bytes.TrimSpace(l.element)
+	if l.element = nil; len(text) == 0 {
+		return out, nil
+	}
+	return l.appendFrame(out, text)
+}

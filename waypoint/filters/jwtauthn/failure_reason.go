@@ -1,0 +1,42 @@
+package jwtauthn
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+// why says for the log of failures what was wrong with a token, with what it says of itself. Nobody has verified that.
+func (c *requestCheck) failureReason(s verifyStatus) (failures.Cause, string) {
+	if c.jwksFailure != "" && (s == statusFetchFailed || s == statusUnknownKey || s == statusVerificationFailed) {
+		return failures.TokenKeysMissing, strings.TrimSuffix(c.jwksFailure+"; "+c.describeIssuer(), "; ")
+	}
+	reason := s.String()
+	if t := c.lastClaims; t != nil {
+		switch s {
+		case statusExpired:
+			reason += " since " + formatUnixTime(t.expiresAt)
+		case statusNotYetValid:
+			reason += ", valid from " + formatUnixTime(t.notBefore)
+		case statusWrongAudience:
+			reason += fmt.Sprintf(": %q", strings.Join(t.audiences[:min(len(t.audiences), 3)], ","))
+		}
+	}
+	if issuer := c.describeIssuer(); issuer != "" {
+		reason += "; " + issuer
+	}
+	return failures.TokenRefused, reason
+}
+
+func (c *requestCheck) describeIssuer() string {
+	if c.lastClaims == nil || c.lastClaims.issuer == "" {
+		return ""
+	}
+	return fmt.Sprintf("issuer %q", c.lastClaims.issuer[:min(len(c.lastClaims.issuer), 100)])
+}
+
+func formatUnixTime(seconds uint64) string {
+	return time.Unix(int64(min(seconds, 1<<40)), 0).UTC().Format(time.DateTime) + " UTC" //nolint:gosec // bounded
+}

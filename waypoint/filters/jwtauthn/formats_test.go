@@ -1,0 +1,245 @@
+package jwtauthn
+
+import (
+	"crypto"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+)
+
+// certificate is a certificate of the key of an algorithm, as JSON text.
+func (i testIssuer) certificateJSON(t *testing.T, alg string) string {
+	t.Helper()
+	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, i[alg].(crypto.Signer)).PEM()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// The forms in which issuers publish their keys. A key that is not understood is left out beside a good one.
+func TestJWKSFormats(t *testing.T) {
+	i := sharedTestIssuer()
+	good := strings.TrimSuffix(strings.TrimPrefix(i.jwksJSON(t, "RS256"), `{"keys":[`), `]}`)
+	for _, c := range []struct {
+		text string
+		keys int
+		err  string
+	}{
+		{text: `{"keys":[` + good + `]}`, keys: 1},
+		{text: `{"keys":[{},` + good + `,{"kty":"RSA"}]}`, keys: 1},
+		{text: `{"a":` + i.certificateJSON(t, "RS256") + `,"b":` + i.certificateJSON(t, "RS256") + `}`, keys: 2},
+		{text: `{"a":` + i.certificateJSON(t, "ES256") + `}`, err: `certificate "a" has no RSA key`},
+		{text: `{"a":` + i.certificateJSON(t, "RS256") + `,"b":"x"}`, err: "field [keys] is missing"},
+		{text: `{"":` + i.certificateJSON(t, "RS256") + `}`, err: "field [keys] is missing"},
+		{text: `{"a":"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"}`, err: `certificate "a": x509`},
+		{text: `{"a":"-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n"}`, err: "field [keys] is missing"},
+		{text: `{}`, err: "field [keys] is missing"},
+		{text: `[]`, err: "not a JSON object"},
+		{text: `{"keys":{}}`, err: "[keys] is not an array"},
+		{text: `{"keys":[]}`, err: "no valid key"},
+		{text: `{"keys":[{"kid":"a"}]}`, err: "keys[0]: kty is missing"},
+		{text: `{"keys":[{"kty":"EC","crv":1}]}`, err: "keys[0]: crv is not a string"},
+		{text: `{"keys":[{"kty":"RSA","n":"!","e":"AQAB"}]}`, err: "keys[0]: "},
+		{text: `{"keys":[{"kty":"oct"}]}`, err: "keys[0]: "},
+		{text: `{"keys":[{"kty":"RSA","alg":"ES256"}]}`, err: `keys[0]: algorithm "ES256" does not match key type "RSA"`},
+		{text: `{"keys":[{"kty":"EC","alg":"ES384","crv":"P-256"}]}`, err: `keys[0]: algorithm "ES384" does not match key type "EC" and curve "P-256"`},
+	} {
+		set, err := parseJWKS([]byte(c.text))
+		if err != nil || c.err != "" {
+			if err == nil || !strings.Contains(err.Error(), c.err) || c.err == "" {
+				t.Errorf("%.60s: %v, want %s", c.text, err, c.err)
+			}
+			continue
+		}
+		if len(set.keys) != c.keys {
+			t.Errorf("%.60s: %d keys", c.text, len(set.keys))
+		}
+	}
+	// A certificate's key verifies the tokens that name it.
+	w := newTestEnv(nil)
+	keys, err := json.Marshal(`{"a":` + i.certificateJSON(t, "RS256") + `}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f := w.buildFilter(t, `{"issuer":"me","local_jwks":{"inline_string":`+string(keys)+`}}`, "")
+	for id, want := range map[string]string{"a": "", "b": "401 " + statusUnknownKey.String()} {
+		if got := runFilter(f, New("GET", "/", bearerHeader(w.sign(t, "RS256", `{"iss":"me"}`, "kid", id)))); got != want {
+			t.Errorf("key %s: %q", id, got)
+		}
+	}
+}
+
+// What the sections of a token may look like.
+func TestDecodeSegment(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "YQ": "a", "YQ==": "a", "YWI=": "ab", "YWJj": "abc", "Y Q\n==": "a", "_-8": "\xff\xef",
+		"YQ=": "none", "YWJjZA====": "none", "YWJj====": "none", "YQ===": "none", "/+8": "none", "Y": "none", "YQ=a": "none",
+	} {
+		got, ok := decodeSegment(text)
+		if ok != (want != "none") || ok && string(got) != want {
+			t.Errorf("%q: %q %t", text, got, ok)
+		}
+	}
+}
+
+// How tokens are found in queries and cookies, which may have several of one name.
+func TestQueryAndCookieExtraction(t *testing.T) {
+	for _, c := range []struct {
+		path, cookie, want string // the value, + where there are more; "" for none
+	}{
+		{path: "/?t=a", want: "a"}, {path: "/?t=", want: "-"}, {path: "/?x&t=a&y", want: "a"}, {path: "/?tt=a&T=b"}, {path: "/t=a"},
+		{path: "/?t=a&t=b", want: "a+"}, {path: "/?%74=a%2Eb%2ec%zz%4", want: "a.b.c%zz%4"}, {path: "/?t=%4A%4a%6F%6f%", want: "JJoo%"}, {path: "/?t=%g0%0g%:0%0:%/0%@0", want: "%g0%0g%:0%0:%/0%@0"},
+		{cookie: "t=a", want: "a"}, {cookie: "x=1;  t = a ; y", want: "a"}, {cookie: `t="a"`, want: "a"}, {cookie: `t=""`, want: "-"}, {cookie: `t="`, want: `"`}, {cookie: `t="a`, want: `"a`}, {cookie: `t=a"`, want: `a"`},
+		{cookie: "t"}, {cookie: "tt=a"}, {cookie: "t=a; t=b", want: "a+"}, {cookie: "t=a|t=b", want: "a+"}, {cookie: "x=1|t=b", want: "b"},
+	} {
+		x := New("GET", c.path)
+		if c.cookie != "" {
+			x = New("GET", "/", "x: t=0", "cookie: "+strings.ReplaceAll(c.cookie, "|", "\x00"))
+			x.Request.Fields.DelName("cookie")
+			for _, line := range strings.Split(c.cookie, "|") {
+				x.Request.Fields.Append("cookie", line)
+			}
+		}
+		value, more, ok := (&message.Head{Path: c.path}).QueryParam("t", message.PercentDecode)
+		if c.cookie != "" {
+			value, more, ok = x.Request.Cookie("t")
+		}
+		got := value
+		if ok && got == "" {
+			got = "-"
+		}
+		if more {
+			got += "+"
+		}
+		if got != c.want || ok != (c.want != "") {
+			t.Errorf("%s%s: %q", c.path, c.cookie, got)
+		}
+	}
+}
+
+// Where tokens may be missing, those that are there are looked at by the provider of their issuer, or else by the one that takes any issuer.
+func TestOptionalTokenProviderSelection(t *testing.T) {
+	w := newTestEnv(nil)
+	keys, err := json.Marshal(w.jwksJSON(t, "ES256"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	anybody := `{"payload_in_metadata":"any","local_jwks":{"inline_string":` + string(keys) + `}}`
+	second := `{"issuer":"second","payload_in_metadata":"second","local_jwks":{"inline_string":` + string(keys) + `}}`
+	mine, others, unknown := w.sign(t, "RS256", `{"iss":"me"}`), w.sign(t, "ES256", `{"iss":"you"}`), w.sign(t, "RS256", `{"iss":"you"}`)
+	for _, c := range []struct {
+		providers, requires, token string
+		want, by                   string // the answer, or which provider's metadata there is
+	}{
+		{`"z":` + anybody, `{"allow_missing":{}}`, mine, "", "payload"},
+		{`"z":` + anybody, `{"allow_missing":{}}`, others, "", "any"},
+		{`"z":` + anybody, `{"allow_missing":{}}`, unknown, "401 " + statusUnknownKey.String(), ""},
+		{`"a":` + anybody + `,"b":` + strings.Replace(w.providerJSON(t, ""), `"issuer":"me",`, "", 1), `{"allow_missing":{}}`, others, "", "any"}, // the first of those that take any
+		{`"z":` + second, `{"allow_missing":{}}`, others, "401 " + statusUnknownIssuer.String(), ""},
+		{`"z":` + second, `{"allow_missing_or_failed":{}}`, others, "", ""},
+		{`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, mine, "", "payload"},
+		{`"z":` + second, `{"requires_any":{"requirements":[{"allow_missing":{}},{"allow_missing":{}}]}}`, others, "401 " + statusUnknownIssuer.String(), ""},
+		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing":{}}]}}`, "a.b.c", "401 " + statusBadHeaderBase64.String(), ""},
+		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`, "a.b.c", "", ""},
+		{`"z":` + second, `{"requires_any":{"requirements":[{"provider_name":"z"},{"allow_missing_or_failed":{}}]}}`, mine, "", ""},
+	} {
+		f := MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+w.providerJSON(t, "")+`,`+c.providers+`},"rules":[{"match":{"prefix":"/"},"requires":`+c.requires+`}]}`))
+		x := New("GET", "/", bearerHeader(c.token))
+		got, by := runFilter(f, x), ""
+		for _, key := range []string{"payload", "any", "second"} {
+			if x.Metadata.Get(metadataNamespace, key) != nil {
+				by += key
+			}
+		}
+		if got != c.want || by != c.by {
+			t.Errorf("%.30s %s: %q by %q, want %q by %q", c.providers, c.requires, got, by, c.want, c.by)
+		}
+	}
+}
+
+// What else becomes of a good token: its header as metadata, and a new choice of the route where that may go by its claims. Each use counts.
+func TestValidTokenSetsMetadataAndClearsRoute(t *testing.T) {
+	w := newTestEnv(nil)
+	token := bearerHeader(w.sign(t, "RS256", `{"iss":"me","aud":["http://shop.example/"],"scope":"  "}`))
+	for fields, cleared := range map[string]int{
+		`,"clear_route_cache":true`: 1, ``: 0,
+		`,"clear_route_cache":true,"payload_in_metadata":""`:                                     0,
+		`,"clear_route_cache":true,"payload_in_metadata":"","forward_payload_header":"x-claims"`: 1,
+	} {
+		provider := w.providerJSON(t, fields+`,"header_in_metadata":"header","audiences":["shop.example"],"normalize_payload_in_metadata":{"space_delimited_claims":["scope","none"]}`)
+		if strings.Contains(fields, "payload_in_metadata") {
+			provider = strings.Replace(provider, `"payload_in_metadata":"payload",`, "", 1)
+		}
+		f := w.buildFilter(t, provider, `,"stat_prefix":"mine_"`)
+		for range 2 { // the second time the token is remembered
+			x := New("GET", "/", token)
+			if got := runFilter(f, x); got != "" {
+				t.Fatal(got)
+			}
+			if got := x.Metadata.Get(metadataNamespace, "header").GetStructValue().GetFields()["alg"].GetStringValue(); got != "RS256" {
+				t.Errorf("the token's header: %q", got)
+			}
+			if n := CallbacksOf(x).ClearRouteCalls; n != cleared {
+				t.Errorf("%s: the route is chosen anew %d times", fields, n)
+			}
+			if p := x.Metadata.Get(metadataNamespace, "payload"); p != nil && p.GetStructValue().GetFields()["scope"].GetStringValue() != "  " {
+				t.Errorf("a text of spaces became %v", p)
+			}
+		}
+	}
+	for name, want := range map[string]uint64{"allowed": 8, "jwt_cache_hit": 4, "jwt_cache_miss": 4, "denied": 0} {
+		if got, _ := w.stats.Lookup("http.jwt_authn.mine_" + name); got != want {
+			t.Errorf("%s is %d", name, got)
+		}
+	}
+}
+
+// What a client is told of a refusal: what it asked for, before anything was rewritten, and nothing where that is wanted.
+func TestWWWAuthenticateChallenge(t *testing.T) {
+	w := newTestEnv(nil)
+	f := w.buildFilter(t, w.providerJSON(t, ""), "")
+	for _, c := range []struct {
+		path, headers, want string
+	}{
+		{"/a?b", "", `Bearer realm="http://shop.example/a?b"`},
+		{`/a"b\c`, "", `Bearer realm="http://shop.example/a%22b%5Cc"`},
+		{"/new", "x-envoy-original-path: /old", `Bearer realm="http://shop.example/old"`},
+		{"/" + strings.Repeat("a", 300), "", `Bearer realm="http://shop.example/` + strings.Repeat("a", 255) + `"`},
+		{"/", bearerHeader("x"), `Bearer realm="http://shop.example/", error="invalid_token"`},
+	} {
+		x := New("GET", c.path, "x-forwarded-proto: http")
+		if name, value, ok := strings.Cut(c.headers, ": "); ok {
+			x.Request.Fields.Append(name, value)
+		}
+		if f.Request(x) != filter.Stop {
+			t.Fatal(c.path, "passes")
+		}
+		if got := x.TakeReply().Headers; fmt.Sprint(got) != fmt.Sprint([]string{"www-authenticate", c.want}) {
+			t.Errorf("%q, want %q", got, c.want)
+		}
+	}
+	silent := w.buildFilter(t, w.providerJSON(t, ""), `,"strip_failure_response":true`)
+	x := New("GET", "/")
+	if got := runFilter(silent, x); got != "401 " {
+		t.Errorf("%q", got)
+	}
+	route, err := w.NewRoute(ParseJSON(t, &jwtv3.PerRouteConfig{}, `{"requirement_name":"none"}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	x = New("GET", "/")
+	SetPerRoute(x, route)
+	if got := runFilter(silent, x); got != "403 " {
+		t.Errorf("%q", got)
+	}
+}

@@ -1,0 +1,136 @@
+package jwtauthn
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/rsa"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+)
+
+// issuer has a private key for each algorithm, whose name is also the key's id.
+type testIssuer map[string]any
+
+var sharedTestIssuer = sync.OnceValue(func() testIssuer {
+	must := func(k crypto.PrivateKey, err error) crypto.PrivateKey {
+		if err != nil {
+			panic(err)
+		}
+		return k
+	}
+	_, ed, err := ed25519.GenerateKey(rand.Reader)
+	r := must(rsa.GenerateKey(rand.Reader, 2048))
+	return testIssuer{
+		"RS256": r, "RS384": r, "RS512": r, "PS256": r, "PS384": r, "PS512": r, "EdDSA": must(ed, err),
+		"ES256": must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), "ES384": must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)),
+		"ES512": must(ecdsa.GenerateKey(elliptic.P521(), rand.Reader)),
+		"HS256": []byte(strings.Repeat("k", 32)), "HS384": []byte(strings.Repeat("l", 48)), "HS512": []byte(strings.Repeat("m", 64)),
+	}
+})
+
+// sign makes a token of claims, or of any other payload. Headers are added: name, value.
+func (i testIssuer) sign(t testing.TB, alg, payload string, headers ...string) string {
+	t.Helper()
+	o := &jose.SignerOptions{}
+	o.WithHeader("kid", alg)
+	for k := 0; k < len(headers); k += 2 {
+		o.WithHeader(jose.HeaderKey(headers[k]), headers[k+1])
+	}
+	return signCompact(t, jose.SigningKey{Algorithm: jose.SignatureAlgorithm(alg), Key: i[alg]}, payload, o)
+}
+
+func signCompact(t testing.TB, k jose.SigningKey, payload string, o *jose.SignerOptions) string {
+	t.Helper()
+	s, err := jose.NewSigner(k, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	jws, err := s.Sign([]byte(payload))
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := jws.CompactSerialize()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+// keys is the JWKS with the public keys of these algorithms.
+func (i testIssuer) jwksJSON(t testing.TB, algs ...string) string {
+	t.Helper()
+	var set jose.JSONWebKeySet
+	for _, alg := range algs {
+		k := jose.JSONWebKey{Key: i[alg], KeyID: alg, Algorithm: alg}
+		if alg[0] != 'H' {
+			k = k.Public()
+		}
+		set.Keys = append(set.Keys, k)
+	}
+	b, err := json.Marshal(set)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(b)
+}
+
+// world compiles filters that share what outlives a configuration.
+type testEnv struct {
+	filter.Compiler[filter.HTTP]
+	testIssuer
+	stats *metrics.Stats
+}
+
+func newTestEnv(clusters *cluster.Manager) *testEnv {
+	s := metrics.NewStats()
+	return &testEnv{HTTP(deps.Deps{Stats: s, Clusters: clusters}), sharedTestIssuer(), s}
+}
+
+// provider is one with these fields, in JSON, for the issuer "me" and its keys RS256.
+func (w *testEnv) providerJSON(t testing.TB, fields string) string {
+	t.Helper()
+	keys, err := json.Marshal(w.jwksJSON(t, "RS256"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return `{"issuer":"me","payload_in_metadata":"payload","local_jwks":{"inline_string":` + string(keys) + `}` + fields + `}`
+}
+
+// filter has provider "p" and further fields; without rules, p is what all requests need.
+func (w *testEnv) buildFilter(t testing.TB, provider, fields string) filter.HTTP {
+	t.Helper()
+	if !strings.Contains(fields, `"rules"`) {
+		fields += `,"rules":[{"match":{"prefix":"/"},"requires":{"provider_name":"p"}}]`
+	}
+	return MustCompile(t, w.Compiler, "jwt", ParseJSON(t, &jwtv3.JwtAuthentication{}, `{"providers":{"p":`+provider+`}`+fields+`}`))
+}
+
+// outcome is what the filter makes of a request: "" if it passes.
+func runFilter(f filter.HTTP, x *filter.Exchange) string {
+	if f.Request(x) == filter.Continue {
+		return ""
+	}
+	r := x.TakeReply()
+	return fmt.Sprint(r.Status, " ", r.Body)
+}
+
+func bearerHeader(token string) string { return "authorization: Bearer " + token }
+
+func unixTimeAfter(d time.Duration) string { return fmt.Sprint(time.Now().Add(d).Unix()) }

@@ -1,0 +1,46 @@
+package jwtauthn
+
+import (
+	"encoding/base64"
+	"testing"
+)
+
+// What older releases of istiod send in the place of keys that they could not fetch has the URL in it. e2e/trouble has what a real istiod sends.
+func TestOldIstiodPlaceholderKey(t *testing.T) {
+	for modulus, want := range map[string]string{
+		placeholderModulusPrefix + "https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
+		placeholderModulusPrefix:                                   "istiod could not fetch the JWKS",
+		"the modulus of somebody's key":                            "",
+	} {
+		set, err := parseJWKS([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` + base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if set.placeholderReason() != want {
+			t.Errorf("%s: %s", modulus, set.placeholderReason())
+		}
+	}
+}
+
+// Later releases send the same key whatever the URL: PublicOnlyJwks of pilot/pkg/model.
+func TestNewIstiodPlaceholderKey(t *testing.T) {
+	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
+		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +
+		"l9wk2GyOShN4_PNUF9-vwfnvOXMbCDX-w4PTef4geeb_GiT40YCKHTKMSPVanGRn5GExIWmki-mmqh94-mPTJyBR74ShspL3BxPZitDL574T1w"
+	set, err := parseJWKS([]byte(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + modulus + `"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if set.placeholderReason() != "istiod could not fetch the JWKS" {
+		t.Errorf("%s", set.placeholderReason())
+	}
+}
+
+// Only an RSA key can be istiod's.
+func TestNonRSAKeysAreNotPlaceholders(t *testing.T) {
+	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
+		if set, err := parseJWKS([]byte(sharedTestIssuer().jwksJSON(t, alg))); err != nil || set.placeholderReason() != "" {
+			t.Errorf("%s is taken for one, or %v", alg, err)
+		}
+	}
+}

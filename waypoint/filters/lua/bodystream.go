@@ -1,0 +1,139 @@
+package lua
+
+import (
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// stream feeds a body to a script that has called bodyChunks or trailers. The
+// script yields between chunks, and the headers are sent on when it first does.
+type bodyStream struct {
+	// mu keeps close from running while Data has unlocked the state.
+	mu            sync.Mutex
+	call          *scriptCall
+	awaits        awaitKind
+	ended         bool           // no further chunk follows
+	trailers      *header.Fields // set together with ended
+	replacedBytes int            // the size of the last chunk that the script replaced
+	err           error          // why the script failed
+}
+
+type awaitKind uint8
+
+const (
+	awaitsNothing awaitKind = iota // the script is running or has finished
+	awaitsChunk
+	awaitsTrailers
+)
+
+// startStream connects the waiting script to the body.
+func (c *scriptCall) startStream() {
+	if c.state.program.changesBodies {
+		c.head.Fields.Del(header.ContentLength)
+	}
+	c.x.AddBodyFilter(c.stream)
+	c.x.OnEnd(c.stream.close)
+	c.detach()
+}
+
+// Data implements filter.Body.
+func (s *bodyStream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.call
+	if c == nil {
+		return nil, errRequestEnded
+	}
+	s.ended, s.trailers = trailers != nil, trailers
+	if s.awaits == awaitsNothing || s.awaits == awaitsTrailers && !s.ended {
+		return p, nil
+	}
+	c.state.Lock()
+	defer c.state.Unlock()
+	chunk := &bodyBuffer{call: c, bytes: p}
+	_, s.err = c.resume(c.state.program.stepLimit+stepsPerByte*len(p), func(t *vm.Thread) {
+		awaited := s.awaits
+		s.awaits = awaitsNothing
+		c.chargeMemory(t, -s.replacedBytes)
+		if awaited == awaitsChunk {
+			c.pushObject(t, bufferClass, chunk)
+		} else {
+			c.pushTrailers(t, trailers)
+		}
+	})
+	p, s.replacedBytes = chunk.bytes, chunk.ownedBytes()
+	chunk.bytes, chunk.expired = nil, true
+	if s.err != nil {
+		if reply := c.f.handleError(s.err); reply != nil {
+			return nil, reply
+		}
+	}
+	return p, nil
+}
+
+// close releases the script's task when the request is over.
+func (s *bodyStream) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.call
+	c.state.Lock()
+	defer c.state.Unlock()
+	c.closeTask(s.err)
+	s.call = nil
+	c.clearRefs()
+}
+
+// bodyEnd reports whether the whole body has been read, and returns the trailers.
+func (c *scriptCall) bodyEnd() (trailers *header.Fields, ended bool) {
+	switch {
+	case c.pending != nil:
+		return c.stream.trailers, c.stream.ended
+	case c.body != nil:
+		return c.x.Trailer(), true
+	}
+	return nil, !c.x.HasBody()
+}
+
+// await suspends the script until Data resumes it.
+func (c *scriptCall) await(t *vm.Thread, kind awaitKind) int {
+	if !t.IsTask() {
+		abortf("a coroutine cannot wait for body chunks or trailers")
+	}
+	n := t.Yield(0)
+	if c.stream == nil {
+		c.stream = &bodyStream{call: c}
+	}
+	c.stream.awaits = kind
+	return n
+}
+
+// bodyChunks implements handle:bodyChunks().
+func bodyChunks(t *vm.Thread) int {
+	c := callOf(t)
+	c.checkUnsent(t, "call bodyChunks()")
+	return t.Return(t.Function(func(t *vm.Thread) int {
+		if _, ended := c.checkScope(t).bodyEnd(); ended {
+			return t.Return(vm.Value{})
+		}
+		return c.await(t, awaitsChunk)
+	}, c.handle.Value()))
+}
+
+// awaitTrailers implements handle:trailers().
+func awaitTrailers(t *vm.Thread) int {
+	c := callOf(t)
+	if trailers, ended := c.bodyEnd(); ended {
+		return c.pushTrailers(t, trailers)
+	}
+	return c.await(t, awaitsTrailers)
+}
+
+// pushTrailers pushes the trailers, or nil if there are none.
+func (c *scriptCall) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
+	if trailers == nil || trailers.Len() == 0 {
+		return t.Return(vm.Value{})
+	}
+	return c.pushObject(t, headersClass, &headerView{call: c, trailers: trailers})
+}

@@ -1,0 +1,158 @@
+package lua
+
+import (
+	"cmp"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// metadataMethods returns the methods of read-only metadata.
+func metadataMethods() vm.Library {
+	of := receiverData[*structpb.Struct]
+	return vm.Library{
+		"get":     func(t *vm.Thread) int { return t.Return(toLua(t, of(t).GetFields()[t.CheckString(2)])) },
+		"__pairs": func(t *vm.Thread) int { return structPairs(t, of(t)) },
+	}
+}
+
+func routeMethods() vm.Library {
+	return vm.Library{
+		"metadata": func(t *vm.Thread) int {
+			return runningCall(t).pushObject(t, metadataClass, receiverData[*structpb.Struct](t))
+		},
+	}
+}
+
+// structPairs returns an iterator over a copy of s.
+func structPairs(t *vm.Thread, s *structpb.Struct) int {
+	return t.Return(t.Function(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
+}
+
+func dynamicMetadataMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			return t.Return(structToLua(t, callOf(t).x.Metadata.Struct(t.CheckString(2))))
+		},
+		"set": func(t *vm.Thread) int {
+			c, namespace, key := callOf(t), t.CheckString(2), t.CheckString(3)
+			converter := metadataConverter{t: t}
+			v := converter.convert(t.Arg(4), 0)
+			c.setEntry(t, changeKey{namespace: namespace, key: key}, converter.size, func(x *filter.Exchange) {
+				x.Metadata.Set(namespace, key, v)
+			})
+			return 0
+		},
+		"__pairs": func(t *vm.Thread) int { return structPairs(t, metadataToStruct(&callOf(t).x.Metadata)) },
+	}
+}
+
+// namespaces returns all of m as one struct.
+func metadataToStruct(m *filter.Metadata) *structpb.Struct {
+	all := &structpb.Struct{Fields: map[string]*structpb.Value{}}
+	m.Namespaces(func(name string, s *structpb.Struct) bool {
+		all.Fields[name] = structpb.NewStructValue(s)
+		return true
+	})
+	return all
+}
+
+func streamInfoMethods() vm.Library {
+	text := func(of func(x *filter.Exchange) string) vm.Native {
+		return func(t *vm.Thread) int {
+			t.SpendSteps(20)
+			return t.Return(t.String(of(callOf(t).x)))
+		}
+	}
+	return vm.Library{
+		"protocol":           text(func(x *filter.Exchange) string { return string(x.Record.Protocol) }),
+		"virtualClusterName": text(func(*filter.Exchange) string { return "" }),
+		"routeName": text(func(x *filter.Exchange) string {
+			x.Route()
+			return x.Record.RouteName
+		}),
+		"downstreamDirectRemoteAddress": text(func(x *filter.Exchange) string {
+			return cmp.Or(x.Record.DownstreamDirectRemote, x.Conn.Remote).String()
+		}),
+		"downstreamLocalAddress":  text(func(x *filter.Exchange) string { return x.Record.DownstreamLocal.String() }),
+		"downstreamRemoteAddress": text(func(x *filter.Exchange) string { return x.Record.DownstreamRemote.String() }),
+
+		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.Local.String() }),
+		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
+		"dynamicMetadata":               objectAccessor(dynamicMetadataClass),
+		"downstreamSslConnection":       objectAccessor(sslClass),
+		"filterState":                   objectAccessor(filterStateClass),
+		"dynamicTypedMetadata":          noopMethod,
+		"drainConnectionUponCompletion": noopMethod,
+	}
+}
+
+func filterStateMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			c := callOf(t)
+			t.SpendSteps(len(c.entrySizes))
+			v, ok := c.x.FilterState(t.CheckString(2))
+			return returnOptional(t, v, ok)
+		},
+		"set": func(t *vm.Thread) int {
+			c, key, factory, value := callOf(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
+			if factory != "envoy.string" && factory != "istio.hashable_string" {
+				t.Errorf("'%.100s' does not have an object factory", factory)
+			}
+			c.setEntry(t, changeKey{filterState: true, key: key}, len(value), func(x *filter.Exchange) {
+				x.State.Set(key, value, filter.NotShared)
+			})
+			return 0
+		},
+	}
+}
+
+func connectionMethods() vm.Library {
+	return vm.Library{"ssl": objectAccessor(sslClass), "streamInfo": objectAccessor(streamInfoClass)}
+}
+
+func connectionInfoMethods() vm.Library {
+	return vm.Library{
+		"dynamicMetadata": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.pushObject(t, metadataClass, metadataToStruct(&c.x.Conn.Metadata))
+		},
+		"dynamicTypedMetadata": noopMethod,
+	}
+}
+
+// sslMethods describes the TLS session of the HBONE tunnel. A mesh certificate
+// has a SPIFFE identity, but no subject and no DNS names.
+func sslMethods() vm.Library {
+	list := func(of func(x *filter.Exchange) string) vm.Native {
+		return func(t *vm.Thread) int {
+			names := t.NewTable(1, 0)
+			if name := of(callOf(t).x); name != "" {
+				t.Append(names, t.String(name))
+			}
+			return t.Return(names.Value())
+		}
+	}
+	text := func(s string) vm.Native { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
+	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
+	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
+	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(callOf(t).x.Record.PeerPrincipal != "")) }
+	return vm.Library{
+		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
+		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
+		"parsedSubjectPeerCertificate": func(t *vm.Thread) int { return t.Return(vm.Value{}) },
+
+		"peerCertificatePresented": authenticated, "peerCertificateValidated": authenticated,
+		"tlsVersion": text("TLSv1.3"), "ciphersuiteId": text("0xffff"), "ciphersuiteString": empty, "sessionId": empty,
+		"validFromPeerCertificate": zero, "expirationPeerCertificate": zero,
+		"dnsSansPeerCertificate": emptyList, "dnsSansLocalCertificate": emptyList,
+		"oidsPeerCertificate": emptyList, "oidsLocalCertificate": emptyList,
+		"subjectPeerCertificate": empty, "subjectLocalCertificate": empty, "issuerPeerCertificate": empty,
+		"serialNumberPeerCertificate": empty, "serialNumberPeerCertificateIssuer": empty,
+		"sha256PeerCertificateDigest": empty, "sha256PeerCertificateIssuerDigest": empty,
+		"urlEncodedPemEncodedPeerCertificate": empty, "urlEncodedPemEncodedPeerCertificateChain": empty,
+	}
+}

@@ -1,0 +1,91 @@
+package vm
+
+// proto is a compiled function.
+type funcProto struct {
+	code      []instruction
+	positions []sourcePos // one for each instruction
+	names     []string    // for error messages; names[0] is ""
+	constants []Value
+	children  []*funcProto
+	captures  []upvalueSource // where the upvalues of a new closure come from
+	chunkName string
+	line      int
+	params    int
+	registers int
+	variadic  bool
+	size      int // in bytes, without children and string constants
+	mark      uint32
+}
+
+// origin ties an instruction to the source text.
+type sourcePos struct {
+	line  int32
+	names [2]int32 // the operands' indexes in proto.names
+}
+
+// capture names a register or an upvalue of the enclosing function.
+type upvalueSource struct {
+	index      int32
+	inRegister bool
+}
+
+// instruction is one operation of the register machine. In the list of opcodes,
+// R[x] is a register and K[x] is a constant. RK[x] is R[x] if x is not negative,
+// and K[^x] otherwise. A count of allResults means "up to Thread.top".
+type instruction struct {
+	op   opcode
+	a    uint16
+	b, c int32
+}
+
+type opcode uint8
+
+const (
+	opMove       opcode = iota // R[a] = RK[b]
+	opNil                      // R[a], ..., R[a+b-1] = nil
+	opNewCell                  // R[a] = a new cell that holds R[a]
+	opGetCell                  // R[a] = the cell in R[b]
+	opSetCell                  // the cell in R[a] = RK[b]
+	opGetUpvalue               // R[a] = upvalue b
+	opSetUpvalue               // upvalue a = RK[b]
+	opGetGlobal                // R[a] = env[RK[b]]
+	opSetGlobal                // env[RK[b]] = RK[c]
+	opGet                      // R[a] = RK[b][RK[c]]
+	opSet                      // R[a][RK[b]] = RK[c]
+	opMethod                   // R[a], R[a+1] = RK[b][RK[c]], RK[b]
+	opNewTable                 // R[a] = a table with room for b elements and c entries
+	opSetItem                  // R[a][b] = RK[c], in a constructor
+	opSetItems                 // R[a][b], ... = R[a+1], ..., in a constructor
+
+	// R[a] = RK[b] op RK[c]. The order is that of the events.
+	opAdd
+	opSub
+	opMul
+	opDiv
+	opMod
+	opPow
+	opNegate // c equals b
+
+	opNot    // R[a] = not RK[b]
+	opLen    // R[a] = #RK[b]
+	opConcat // R[a] = R[a] .. ... .. R[b]; the names of the operands start at c
+
+	// The next instruction is an opJump. It is skipped unless the result of
+	// comparing RK[b] with RK[c] is a (0 or 1).
+	opEqual
+	opLess
+	opLessEqual
+
+	opJump        // go to c
+	opJumpIfTrue  // go to c if RK[b] is truthy
+	opJumpIfFalse // go to c if RK[b] is not truthy
+	opCall        // c results from R[a] on = R[a](b arguments)
+	opTailCall    // return R[a](b arguments); an opReturn follows for natives
+	opReturn      // return b values from R[a] on
+	opForPrepare  // check the counter, limit and step from R[a] on; go to c if the loop is empty
+	opForLoop     // advance the counter, copy it to R[a+3] and go to c unless the loop is done
+	opIterate     // b results from R[a+3] on = R[a](R[a+1], R[a+2])
+	opIterateLoop // if R[a+3] is not nil, copy it to R[a+2] and go to c
+	opClosure     // R[a] = a closure of child b
+	opVarargs     // b values from R[a] on = ...
+)

@@ -1,0 +1,190 @@
+package rbac_test
+
+import (
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+)
+
+// series are all those of the metric of decisions, with their counts.
+func formatDecisionSeries(d *metrics.Decisions) string {
+	var all []string
+	for l, n := range d.All {
+		all = append(all, fmt.Sprint(l.Policy, " ", l.Action, " ", l.Result(), " ", l.Enforcement(), " ", n))
+	}
+	return strings.Join(all, "; ")
+}
+
+// What a service has said for a policy of action CUSTOM is counted, and logged if it denies. The record has it unless it is a dry run.
+func TestCustomOutcomeIsRecorded(t *testing.T) {
+	for _, c := range []struct {
+		allowed, dryRun bool
+		reason          string
+		record, series  string
+		message, logged string // "": there is no line
+	}{
+		{true, false, "it says yes", "shop/opa||CUSTOM|allowed|it says yes", "allowed enforced", "", ""},
+		{true, true, "it says yes", "", "allowed dry_run", "", ""},
+		{false, false, "it says no", "shop/opa||CUSTOM|denied|it says no", "denied enforced", "denied", "it says no"},
+		{false, true, "it says no", "", "denied dry_run", "would be denied by a dry-run policy", "it says no"},
+		{false, false, "", "shop/opa||CUSTOM|denied|CUSTOM policy shop/opa matches", "denied enforced", "denied", "CUSTOM policy shop/opa matches"},
+	} {
+		for subject, requestAttrs := range map[string]string{"request": `request="GET /" host=shop.example `, "connection": ""} {
+			l, x := newDenialRecorder(), New("GET", "/")
+			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM", Allowed: c.allowed}, c.dryRun, l.Decisions)
+			a := &x.Record.Authz
+			if subject == "request" {
+				l.Denials.RecordRequest(x, v, c.reason)
+			} else {
+				l.Denials.RecordConn(x.Conn, v, c.reason)
+				a = &x.Conn.Authz
+			}
+			record, line := "", ""
+			if a.Verdict != nil {
+				record = formatAuthz(a)
+			}
+			if record != c.record {
+				t.Errorf("%s: record %q, want %q", subject, record, c.record)
+			}
+			if got, want := formatDecisionSeries(l.Decisions), "shop/opa CUSTOM "+c.series+" 1"; got != want {
+				t.Errorf("%s: series %q, want %q", subject, got, want)
+			}
+			if c.message != "" {
+				line = fmt.Sprintf(`level=INFO msg="%s %s" %ssource=%s policy=shop/opa reason=%q destination=10.96.0.10:80`, subject, c.message, requestAttrs, Principal, c.logged)
+			}
+			if got := strings.Join(l.flushLines(t), "\n"); got != line {
+				t.Errorf("log\n%s\nwant\n%s", got, line)
+			}
+		}
+	}
+}
+
+func TestCustomOutcomeWithoutMetric(t *testing.T) {
+	x := New("GET", "/")
+	rbac.NewDenialLogger(nil).RecordRequest(x, rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, nil), "it says no")
+	if got := formatAuthz(&x.Record.Authz); got != "shop/opa||CUSTOM|denied|it says no" {
+		t.Error(got)
+	}
+}
+
+// Denials have a line of their own if they differ in rule, method or path, or in the reason that a service gave.
+func TestDenialLogGrouping(t *testing.T) {
+	type denial struct{ rule, method, path, reason string }
+	first := denial{"0", "GET", "/a", "it says no"}
+	for second, want := range map[denial]int{
+		first:                                  1,
+		{"0", "GET", "/a?query", "it says no"}: 1,
+		{"1", "GET", "/a", "it says no"}:       2,
+		{"0", "PUT", "/a", "it says no"}:       2,
+		{"0", "GET", "/b", "it says no"}:       2,
+		{"0", "GET", "/a", "it is away"}:       2,
+	} {
+		l := newDenialRecorder()
+		for _, d := range []denial{first, second} {
+			v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Rule: d.rule, Action: "CUSTOM"}, false, l.Decisions)
+			l.Denials.RecordRequest(New(d.method, d.path), v, d.reason)
+		}
+		if lines := l.flushLines(t); len(lines) != want {
+			t.Errorf("%v: lines %q, want %d", second, lines, want)
+		}
+	}
+}
+
+// Shadow rules are logged only where they would deny. Those that mark requests for ext_authz are no dry run: nothing is told of them.
+func TestShadowRuleReporting(t *testing.T) {
+	for _, c := range []struct {
+		prefix, port, result, series string
+		logged, noted                bool
+	}{
+		{"istio_dry_run_deny_", "80", "denied", "none DENY allowed dry_run 0; p DENY denied dry_run 1", true, true},
+		{"istio_dry_run_deny_", "90", "allowed", "none DENY allowed dry_run 1; p DENY denied dry_run 0", false, true},
+		{"istio_ext_authz_", "80", "denied", "", false, false},
+	} {
+		config := `"shadow_rules_stat_prefix":"` + c.prefix + `","shadow_rules":` + singlePolicyJSON("DENY", "p", `{"destination_port":`+c.port+`}`, matchAnyJSON)
+		check := func(l *denialRecorder, f any, m *filter.Metadata, namespace string) {
+			t.Helper()
+			if got := m.Get(namespace, c.prefix+"shadow_engine_result").GetStringValue(); got != c.result {
+				t.Errorf("%s %s: result %q", namespace, config, got)
+			}
+			if got := formatDecisionSeries(l.Decisions); got != c.series {
+				t.Errorf("%s %s: series %q", namespace, config, got)
+			}
+			if lines := l.flushLines(t); (lines[0] != "") != c.logged {
+				t.Errorf("%s %s: log %q", namespace, config, lines)
+			}
+			if got := f.(filter.PolicyEnforcer).Policies(); !slices.Equal(got, []string{"p"}) {
+				t.Errorf("%s %s: policies %q", namespace, config, got)
+			}
+		}
+		l, x := newDenialRecorder(), New("GET", "/")
+		f := MustCompile(t, rbac.HTTP(l.Options), "n", ParseJSON(t, &httpv3.RBAC{}, `{`+config+`}`))
+		f.Request(x)
+		check(l, f, &x.Metadata, httpMetadataNamespace)
+
+		l = newDenialRecorder()
+		network := MustCompile(t, rbac.Network(l.Options), "n", ParseJSON(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.",`+config+`}`))
+		network.Connect(x.Conn)
+		check(l, network, &x.Conn.Metadata, "envoy.filters.network.rbac")
+		if notes := Notes(network); (len(notes) > 0) != c.noted {
+			t.Errorf("%s: notes %q", config, notes)
+		}
+	}
+}
+
+// Of several filters that let a request pass, the record names the policy that allowed it. Rules that only log have no say.
+func TestRecordedPolicyAcrossFilters(t *testing.T) {
+	allow, deny, log := singlePolicyJSON("ALLOW", "get", methodPermissionJSON("GET"), matchAnyJSON), singlePolicyJSON("DENY", "put", methodPermissionJSON("PUT"), matchAnyJSON), singlePolicyJSON("LOG", "audit", methodPermissionJSON("GET"), matchAnyJSON)
+	for _, c := range []struct {
+		chain []string
+		want  string // "": there is no verdict
+	}{
+		{[]string{deny, allow}, "get"},
+		{[]string{allow, deny}, "get"},
+		{[]string{allow, log}, "get"},
+		{[]string{log}, ""},
+	} {
+		x := New("GET", "/")
+		for _, rules := range c.chain {
+			buildHTTPFilter(t, metrics.NewStats(), `{"rules":`+rules+`}`).Request(x)
+		}
+		got := ""
+		if v := x.Record.Authz.Verdict; v != nil {
+			got = v.Policy
+		}
+		if got != c.want {
+			t.Errorf("%s: policy %q, want %q", c.chain, got, c.want)
+		}
+	}
+}
+
+// The series of a policy goes some time after the last filter, or verdict, that counts on it.
+func TestUnusedDecisionSeriesExpire(t *testing.T) {
+	var hours atomic.Int64
+	d := metrics.NewDecisions(func() time.Time { return time.Unix(3600*hours.Add(1), 0) })
+	f := MustCompile(t, rbac.HTTP(rbac.Options{Stats: metrics.NewStats(), Decisions: d}), "n", ParseJSON(t, &httpv3.RBAC{}, `{"rules":{}}`))
+	v := rbac.NewCustomOutcome(telemetry.Verdict{Policy: "shop/opa", Action: "CUSTOM"}, false, d)
+	runtime.GC()
+	if got := formatDecisionSeries(d); got != "none ALLOW denied enforced 0; shop/opa CUSTOM denied enforced 0" {
+		t.Errorf("while they are in use: %q", got)
+	}
+	runtime.KeepAlive(f)
+	runtime.KeepAlive(v)
+	for deadline := time.Now().Add(time.Minute); formatDecisionSeries(d) != ""; runtime.GC() {
+		if time.Now().After(deadline) {
+			t.Fatalf("afterwards: %q", formatDecisionSeries(d))
+		}
+	}
+}

@@ -1,0 +1,237 @@
+package wasm
+
+import (
+	"errors"
+	"io"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// passage is a body on its way through the plugin.
+type pluginBody struct {
+	stream    *streamContext
+	direction int
+	source    filter.BodySource
+	limit     int                 // on held, in bytes
+	memory    *filter.Reservation // for held and out
+	// holdsHeaders is set while the headers wait for the plugin to release the body.
+	holdsHeaders bool
+
+	paused      []byte          // the plugin wants to see more first
+	pendingRead chan readResult // from who reads meanwhile; nil: nobody does
+	wake        <-chan struct{} // there is news of what is held; see side.wake
+	ready       []byte          // may go on
+	trailers    *header.Fields
+	err         error // nil: there is more
+
+	closeOnce sync.Once
+	closed    chan struct{} // closed when nobody wants the body any more
+}
+
+var _ filter.BodySource = (*pluginBody)(nil)
+
+func newPluginBody(s *streamContext, direction int, from filter.BodySource) *pluginBody {
+	return &pluginBody{stream: s, direction: direction, source: from, limit: s.x.BodyLimit(), memory: s.x.Reserve(), closed: make(chan struct{})}
+}
+
+// Read implements [filter.Source].
+func (b *pluginBody) Read(p []byte) (int, error) {
+	for len(b.ready) == 0 {
+		if b.err != nil {
+			return 0, b.err
+		}
+		b.processNextChunk(len(p))
+	}
+	n := copy(p, b.ready)
+	if b.ready = b.ready[n:]; len(b.ready) == 0 {
+		b.ready = nil
+		b.memory.Resize(cap(b.paused))
+	}
+	return n, nil
+}
+
+// arrival is what a Read has given.
+type readResult struct {
+	chunk []byte
+	err   error
+}
+
+// wait waits for a piece. While the plugin holds something back, it may also let that go on before one comes: then b.out or b.over says so, and ok is false.
+func (b *pluginBody) waitForChunk(size int) (a readResult, ok bool) {
+	read := func() readResult {
+		chunk := make([]byte, min(size, message.LargeChunkSize))
+		n, err := b.source.Read(chunk)
+		return readResult{chunk[:n], err}
+	}
+	if b.pendingRead == nil && len(b.paused) == 0 && !b.holdsHeaders {
+		return read(), true
+	}
+	if b.pendingRead == nil {
+		b.pendingRead = make(chan readResult, 1)
+		go func(to chan<- readResult) { to <- read() }(b.pendingRead)
+	}
+	for {
+		select {
+		case a = <-b.pendingRead:
+			b.pendingRead = nil
+			return a, true
+		case <-b.wake:
+			held := b.holdsHeaders
+			if b.applyPluginActions(); len(b.ready) > 0 || b.err != nil || held != b.holdsHeaders {
+				return a, false
+			}
+		}
+	}
+}
+
+// hear looks at what the plugin has said since it saw the last piece.
+func (b *pluginBody) applyPluginActions() {
+	s := b.stream
+	if !s.instance.lockIfHealthy() {
+		b.err = b.handleFailure(s.instance.terminatedError())
+		return
+	}
+	defer s.instance.unlock()
+	d := &s.messages[b.direction]
+	switch reply := s.takeReply(); {
+	case s.finished:
+		b.err = callout.ErrAborted
+	case reply != nil:
+		b.err = reply
+	case d.resumed:
+		b.releasePaused()
+		d.resumed = false
+	}
+}
+
+// next reads up to size bytes and passes them to the plugin.
+func (b *pluginBody) processNextChunk(size int) {
+	a, ok := b.waitForChunk(size)
+	if !ok {
+		return
+	}
+	chunk, err := a.chunk, a.err
+	n := len(chunk)
+	if n > 0 && err == nil {
+		if more, complete := b.source.Buffered(); more == 0 && complete {
+			_, err = b.source.Read(make([]byte, 1))
+		}
+	}
+	if err != nil && err != io.EOF {
+		b.err = err
+		return
+	}
+	if err == io.EOF {
+		if b.trailers = b.source.Trailer(); b.trailers == nil {
+			b.trailers = &header.Fields{}
+		}
+	}
+	if b.stream.bypassed.Load() {
+		b.paused = append(b.paused, chunk...)
+		b.releasePaused()
+	} else if callErr := b.invokeBodyCallbacks(chunk, err == io.EOF); callErr != nil {
+		b.err, b.paused = callErr, nil
+		b.memory.Resize(cap(b.ready))
+		return
+	}
+	if err == io.EOF {
+		b.err = io.EOF
+	}
+}
+
+func (b *pluginBody) releasePaused() {
+	if len(b.ready) == 0 {
+		b.ready = b.paused
+	} else {
+		b.ready = append(b.ready, b.paused...)
+	}
+	b.paused, b.holdsHeaders = nil, false
+}
+
+// show calls the plugin with what is held back and another piece, and with the trailers if these have come.
+func (b *pluginBody) invokeBodyCallbacks(chunk []byte, last bool) error {
+	s := b.stream
+	if !s.instance.lockIfHealthy() {
+		b.paused = append(b.paused, chunk...)
+		return b.handleFailure(s.instance.terminatedError())
+	}
+	defer s.instance.unlock()
+	if s.finished {
+		return callout.ErrAborted
+	}
+	d := &s.messages[b.direction]
+	if d.resumed { // since the last piece: that is for what was held back then, and not for this one
+		b.releasePaused()
+		d.resumed = false
+	}
+	if b.paused = append(b.paused, chunk...); !b.memory.Resize(cap(b.paused) + len(b.ready)) {
+		return new(callout.NoMemoryReply("not enough memory to buffer the body for Wasm plugin " + s.f.plugin.name))
+	}
+	s.bodyBytes += len(chunk)
+	d.body, d.memory = &b.paused, b.memory
+	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
+	hasTrailers := last && b.trailers.Len() > 0
+	if last {
+		d.trailers = b.trailers // the plugin may add some
+	}
+	paused, err := s.invokeCallback(b.direction, messageCallbacks[b.direction].body, uint64(len(b.paused)), last && !hasTrailers)
+	if err == nil && hasTrailers && (!paused || s.f.plugin.module.hasCallback[messageCallbacks[b.direction].trailers]) {
+		paused, err = s.invokeCallback(b.direction, messageCallbacks[b.direction].trailers, uint64(b.trailers.Len()), false)
+	}
+	if err == nil && paused && last {
+		err = s.waitForResume(b.direction, func(woken <-chan struct{}) error {
+			select {
+			case <-woken:
+				return nil
+			case <-b.closed:
+				return callout.ErrAborted
+			}
+		})
+		paused = false
+	}
+	switch reply := s.takeReply(); {
+	case errors.Is(err, callout.ErrAborted):
+		return err
+	case err != nil:
+		return b.handleFailure(err)
+	case reply != nil:
+		return reply
+	case paused && len(b.paused) <= b.limit:
+		b.wake = s.wakeChannel(b.direction)
+	case paused:
+		return new(callout.BodyTooLargeReply(b.direction == dirResponse, b.limit, "Wasm plugin "+s.f.plugin.name))
+	default:
+		b.releasePaused()
+	}
+	return nil
+}
+
+// failed is what ends the body when the plugin has failed; nil: what is held back goes on, and so does the rest.
+func (b *pluginBody) handleFailure(err error) error {
+	if r := b.stream.failureReply(err); r != nil {
+		return r
+	}
+	b.releasePaused()
+	return nil
+}
+
+// Buffered implements [filter.Source].
+func (b *pluginBody) Buffered() (n int, complete bool) { return len(b.ready), b.err == io.EOF }
+
+// Trailer implements [filter.Source].
+func (b *pluginBody) Trailer() *header.Fields {
+	if b.trailers != nil && b.trailers.Len() == 0 {
+		return nil
+	}
+	return b.trailers
+}
+
+// Close implements [filter.Source].
+func (b *pluginBody) Close() {
+	b.closeOnce.Do(func() { close(b.closed) })
+	b.source.Close()
+}

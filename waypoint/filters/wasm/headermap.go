@@ -1,0 +1,147 @@
+package wasm
+
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// Maps of headers, in the numbering of the ABI.
+const (
+	mapRequestHeaders = iota
+	mapRequestTrailers
+	mapResponseHeaders
+	mapResponseTrailers
+	mapGRPCInitialMetadata
+	mapGRPCTrailingMetadata
+	mapCallHeaders
+	mapCallTrailers
+	numHeaderMaps
+)
+
+// mapOf finds a map, whose Fields are nil if it is not there now. fixed: it can be read only.
+func findHeaderMap(in *instance, mapType uint64) (m callout.HeaderView, readOnly bool) {
+	switch s := in.currentStream; {
+	case mapType == mapCallHeaders, mapType == mapGRPCInitialMetadata:
+		return callout.NewHeaderView(in.currentResult().head), true
+	case mapType == mapCallTrailers, mapType == mapGRPCTrailingMetadata:
+		return callout.HeaderView{Fields: in.currentResult().trailers}, true
+	case mapType >= numHeaderMaps, s == nil:
+		return m, false
+	case s.logging && mapType == mapRequestHeaders:
+		return callout.NewHeaderView(s.x.Request), true
+	case s.logging && mapType == mapResponseHeaders:
+		return callout.NewHeaderView(s.x.Response), true
+	case s.logging:
+		return m, true
+	case mapType%2 == 0:
+		return callout.NewHeaderView(s.messages[mapType/2].head), false
+	default:
+		return callout.HeaderView{Fields: s.messages[mapType/2].trailers}, false
+	}
+}
+
+// changed is for functions that change a map. false: it cannot be changed.
+func mutableHeaderMap(in *instance, mapType uint64) (callout.HeaderView, bool) {
+	m, readOnly := findHeaderMap(in, mapType)
+	if readOnly || m.Fields == nil {
+		return m, false
+	}
+	in.chargeWork(m.Fields.Len()) // each change looks at all lines
+	if s := in.currentStream; mapType == mapRequestHeaders && s.ownsExchange {
+		s.x.ClearRoute()
+	}
+	m.AllowContentLength = true
+	return m, true
+}
+
+func getHeaderPairs(in *instance, a []uint64) abiStatus {
+	if a[0] >= numHeaderMaps {
+		return statusBadArgument
+	}
+	m, _ := findHeaderMap(in, a[0])
+	var list [][2][]byte
+	m.Lines(func(name, value string) { list = append(list, [2][]byte{[]byte(name), []byte(value)}) })
+	if len(list) == 0 {
+		return copyToPlugin(in, "", a[1], a[2])
+	}
+	return copyToPlugin(in, cel.Pairs(list), a[1], a[2])
+}
+
+func getHeaderValue(in *instance, a []uint64) abiStatus {
+	m, readOnly := findHeaderMap(in, a[0])
+	if m.Fields == nil && !readOnly {
+		return statusBadArgument
+	}
+	value, ok := m.Get(strings.ToLower(string(in.readBytes(a[1], a[2]))), 0)
+	if !ok && !in.plugin.module.legacyABI {
+		return statusNotFound
+	}
+	return copyToPlugin(in, value, a[3], a[4])
+}
+
+func getHeaderMapSize(in *instance, a []uint64) abiStatus {
+	m, _ := findHeaderMap(in, a[0])
+	if m.Fields == nil {
+		return statusBadArgument
+	}
+	size := 0
+	m.Lines(func(name, value string) { size += len(name) + len(value) })
+	return in.writeUint32(a[1], uint32(size)) //nolint:gosec // heads are bounded
+}
+
+func setHeaderPairs(in *instance, a []uint64) abiStatus {
+	list, ok := decodePairs(in.readBytes(a[1], a[2]))
+	if !ok {
+		return statusBadArgument
+	}
+	m, ok := mutableHeaderMap(in, a[0])
+	if !ok {
+		return statusBadArgument
+	}
+	if !in.reserveAddedBytes(int(a[2])) { //nolint:gosec // It has 32 bits.
+		return statusInternalFailure
+	}
+	length, had := m.Fields.First(header.ContentLength)
+	m.Fields.DelFunc(func(f *header.Field) bool { return !callout.IsFramingHeader(f.Name) || f.Name == "content-length" })
+	for _, p := range list {
+		if name := strings.ToLower(p[0]); name != "content-length" {
+			m.Set(name, p[1], true)
+		} else if had && p[1] == length { // the plugin has only looked at it
+			m.Fields.Set(header.ContentLength, length)
+		}
+	}
+	return statusOK
+}
+
+func addHeaderValue(in *instance, a []uint64) abiStatus     { return setHeaderValue(in, a, true) }
+func replaceHeaderValue(in *instance, a []uint64) abiStatus { return setHeaderValue(in, a, false) }
+
+// changeValue puts a line into a map. Lines that belong to the connection are the proxy's own: it passes over them, and a body whose length a plugin sets goes without one.
+func setHeaderValue(in *instance, a []uint64, add bool) abiStatus {
+	name, value := strings.ToLower(string(in.readBytes(a[1], a[2]))), string(in.readBytes(a[3], a[4]))
+	m, ok := mutableHeaderMap(in, a[0])
+	if !ok {
+		return statusBadArgument
+	}
+	if !in.reserveAddedBytes(len(name) + len(value)) {
+		return statusInternalFailure
+	}
+	if name == "content-length" {
+		m.Del(name)
+	} else if got := m.Set(name, value, add); got != callout.HeaderSet && got != callout.ProtectedHeader {
+		return statusBadArgument
+	}
+	return statusOK
+}
+
+func removeHeaderValue(in *instance, a []uint64) abiStatus {
+	m, ok := mutableHeaderMap(in, a[0])
+	if !ok {
+		return statusBadArgument
+	}
+	m.Del(strings.ToLower(string(in.readBytes(a[1], a[2]))))
+	return statusOK
+}

@@ -1,0 +1,118 @@
+package wasm
+
+import (
+	"encoding/binary"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// The functions that a tiny plugin imports.
+const (
+	importAddHeader = iota // map, name, its length, value, its length
+	importGetRandom        // where to, how many
+)
+
+// calls is the code that calls one of them with numbers below 8,192, and drops the result.
+func hostCallCode(function byte, args ...int) (code []byte) {
+	for _, a := range args {
+		code = append(code, 0x41, byte(a&0x7f|0x80), byte(a>>7))
+	}
+	return append(code, 0x10, function, 0x1a)
+}
+
+func infiniteLoopCode(code []byte) []byte {
+	return slices.Concat([]byte{0x03, 0x40}, code, []byte{0x0c, 0, 0x0b})
+}
+
+// tiny returns a plugin that runs the code for each request, and whose memory begins with data.
+func minimalPlugin(t *testing.T, data string, code []byte) *httpFilter {
+	t.Helper()
+	sized := func(s string) string { return string(binary.AppendUvarint(nil, uint64(len(s)))) + s }
+	module := "\x00asm\x01\x00\x00\x00" +
+		"\x01" + sized("\x04"+"\x60\x05\x7f\x7f\x7f\x7f\x7f\x01\x7f"+"\x60\x02\x7f\x7f\x01\x7f"+"\x60\x01\x7f\x01\x7f"+"\x60\x03\x7f\x7f\x7f\x01\x7f") +
+		"\x02" + sized("\x02"+sized("env")+sized("proxy_add_header_map_value")+"\x00\x00"+sized("wasi_snapshot_preview1")+sized("random_get")+"\x00\x01") +
+		"\x03" + sized("\x02\x02\x03") +
+		"\x05" + sized("\x01\x00\x01") +
+		"\x07" + sized("\x04"+sized("memory")+"\x02\x00"+sized("malloc")+"\x00\x02"+sized("proxy_abi_version_0_2_1")+"\x00\x02"+sized("proxy_on_request_headers")+"\x00\x03") +
+		"\x0a" + sized("\x02"+sized("\x00\x41\x00\x0b")+sized("\x00"+string(code)+"\x41\x00\x0b")) +
+		"\x0b" + sized("\x01\x00\x41\x00\x0b"+sized(data))
+	c := filePluginConfig(t, "", "")
+	c.GetConfig().GetVmConfig().GetCode().GetLocal().Specifier = &corev3.DataSource_InlineBytes{InlineBytes: []byte(module)}
+	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats()}), "wasm", c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f.(*httpFilter)
+}
+
+// A loop that makes the proxy keep more and more ends with its request, like one that only computes.
+func TestHostCallLoopsAreLimited(t *testing.T) {
+	for name, code := range map[string][]byte{
+		"long headers":  hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 8000),
+		"short headers": hostCallCode(importAddHeader, mapRequestHeaders, 0, 1, 0, 1),
+		"random bytes":  hostCallCode(importGetRandom, 0, 8000),
+	} {
+		x := filtertest.New("GET", "/")
+		if minimalPlugin(t, strings.Repeat("x", 8000), infiniteLoopCode(code)).Request(x) != filter.Stop {
+			t.Fatalf("%s: the request goes on", name)
+		}
+		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Reason, "too many host calls") {
+			t.Errorf("%s: %+v", name, r)
+		}
+	}
+}
+
+// The bound is for each call: a plugin that does much for every request goes on.
+func TestHostWorkLimitIsPerCallback(t *testing.T) {
+	f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 8000))
+	for i := range 2 * maxHostWork / 8000 {
+		x := filtertest.New("GET", "/")
+		if f.Request(x) != filter.Continue {
+			t.Fatalf("request %d: %+v", i, x.TakeReply())
+		}
+		f.Finish(x)
+	}
+}
+
+// Plugins make nonces and ids of sessions: no two instances draw the same.
+func TestRandomBytesDifferBetweenInstances(t *testing.T) {
+	draw := func() string {
+		f := minimalPlugin(t, "", hostCallCode(importGetRandom, 0, 16))
+		f.Request(filtertest.New("GET", "/"))
+		b, _ := (*f.plugin.instances.Load())[0].memory.Read(0, 16)
+		return string(b)
+	}
+	if a, b := draw(), draw(); a == b {
+		t.Errorf("twice %x", a)
+	}
+}
+
+// A line break gets into no head by the name of its host, either.
+func TestLineBreakInHostIsRejected(t *testing.T) {
+	x := filtertest.New("GET", "/")
+	minimalPlugin(t, "hosta\r\nb", hostCallCode(importAddHeader, mapRequestHeaders, 0, 4, 4, 4)).Request(x)
+	if x.Request.Authority != "shop.example" {
+		t.Errorf("%q", x.Request.Authority)
+	}
+}
+
+// Bytes that the plugin does not have are refused before a function sees them.
+func TestOutOfBoundsArgumentsAreRejected(t *testing.T) {
+	in := lockOnlyInstance(t, minimalPlugin(t, "", nil))
+	defer in.unlock()
+	const size, upper = 1 << 16, 7 << 32
+	f := hostFunctions()["proxy_log"]
+	for span, want := range map[[2]uint64]bool{{0, size}: true, {size, 0}: true, {upper, upper + 1}: true, {1, size}: false, {1<<32 - 1, 2}: false} {
+		if got := f.validateArgs(in, []uint64{0, span[0], span[1]}); got != want {
+			t.Errorf("%d bytes at %d: %t", span[1], span[0], got)
+		}
+	}
+}

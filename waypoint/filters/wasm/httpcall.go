@@ -1,0 +1,138 @@
+package wasm
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+)
+
+// Bounds of a plugin's calls: how many may be under way, and for how long if it does not say.
+const (
+	maxConcurrentCalls = 1000
+	defaultCallTimeout = 15 * time.Second
+)
+
+// minCallBody is the size of a call's response that is accepted even if the
+// request's buffer limit is lower.
+const minCallBodyLimit = 4 << 20
+
+// answer is what a call has brought.
+type callResult struct {
+	head          *message.Head // nil: there is none
+	trailers      *header.Fields
+	body          []byte
+	status        uint32 // proxy_get_status: that of gRPC, or why the call has failed
+	statusMessage string
+}
+
+// brought is what the plugin is being told of: nothing, perhaps.
+func (in *instance) currentResult() callResult { return *cmp.Or(in.callResult, &callResult{}) }
+
+func getCallStatus(in *instance, a []uint64) abiStatus {
+	now := in.currentResult()
+	if got := in.writeUint32(a[0], now.status); got != statusOK {
+		return got
+	}
+	return copyToPlugin(in, now.statusMessage, a[1], a[2])
+}
+
+// start runs call on a new goroutine, and writes its token to tokenAt. The call
+// is canceled after limit, unless that is 0. size is the number of bytes that it
+// holds. d is set for a gRPC call, which the plugin can cancel.
+func (in *instance) startCall(
+	d *grpcCallState, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
+) abiStatus {
+	p := in.plugin
+	if p.callsInFlight.Load() >= maxConcurrentCalls {
+		return in.failOnLimit("concurrent calls")
+	}
+	token := p.lastCallToken.Add(1)
+	if got := in.writeUint32(tokenAt, token); got != statusOK {
+		return got
+	}
+	if !p.host.Budget.Hold(int64(size)) {
+		return in.failOnLimit("buffered data")
+	}
+	p.callsInFlight.Add(1)
+	var ctx context.Context
+	var cancel context.CancelFunc
+	if limit > 0 {
+		ctx, cancel = context.WithTimeout(context.Background(), limit)
+	} else {
+		ctx, cancel = context.WithCancel(context.Background())
+	}
+	if d != nil {
+		d.cancel, in.grpcCalls[uint64(token)] = cancel, d
+	}
+	go func() {
+		defer p.host.Budget.Release(int64(size))
+		defer p.callsInFlight.Add(-1)
+		defer cancel()
+		call(ctx, uint64(token))
+	}()
+	return statusOK
+}
+
+// limitOf is how long a call with one answer may take.
+func callTimeout(millis uint64) time.Duration {
+	return cmp.Or(time.Duration(millis)*time.Millisecond, defaultCallTimeout) //nolint:gosec // it has 32 bits
+}
+
+// httpCall is proxy_http_call: it asks a cluster.
+func httpCall(in *instance, a []uint64) abiStatus {
+	headers, ok := decodePairs(in.readBytes(a[2], a[3]))
+	cluster, clusters := string(in.readBytes(a[0], a[1])), in.plugin.host.Clusters
+	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // it is an i32
+		return statusBadArgument
+	}
+	q, hasAuthority := &message.Head{Scheme: "http"}, false
+	for _, h := range headers {
+		key := strings.ToLower(h[0])
+		switch {
+		case key == ":method":
+			q.Method = h[1]
+		case key == ":path":
+			q.Path = h[1]
+		case key == ":authority", key == "host":
+			q.Authority, hasAuthority = h[1], true // As in Envoy, it may be empty.
+		case callout.CanSendHeader(key, h[1]):
+			q.Fields.Append(key, h[1])
+		}
+	}
+	if q.Method == "" || q.Path == "" || !hasAuthority || !callout.IsValidHeader(q.Method, q.Path+q.Authority) {
+		return statusBadArgument
+	}
+	// A request needs a host, so an empty one becomes the last part of the cluster's name.
+	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
+	s, maxBody := in.currentStream, minCallBodyLimit
+	if s != nil && s.ownsExchange {
+		s.x.InjectTrace(q)
+		maxBody = max(maxBody, s.x.BodyLimit())
+	}
+	body := bytes.Clone(in.readBytes(a[4], a[5]))
+	return in.startCall(nil, callTimeout(a[8]), len(body)+int(a[3]), a[9], func(ctx context.Context, token uint64) { //nolint:gosec // It has 32 bits.
+		memory := filter.NewReservation(in.plugin.host.Budget)
+		defer memory.Close()
+		head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body, rpc.BodyLimit{Bytes: maxBody, Reserve: memory.Grow})
+		if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.lockIfHealthy() {
+			s.failOnLimit("the response to an HTTP call")
+			in.unlock()
+		}
+		if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
+			head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+		} else if err != nil {
+			head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
+		}
+		in.invokeRoot(nil, &callResult{head: head, body: text}, onHTTPCallResponse, rootContextID, token, countHeaders(head), uint64(len(text)), 0)
+	})
+}

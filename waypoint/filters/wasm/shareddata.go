@@ -1,0 +1,175 @@
+package wasm
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+)
+
+// maxShared bounds what plugins share with each other, in bytes: names, values, and what waits in queues. Each of these counts for entry bytes more, which is about what it
+// takes when it is empty.
+const (
+	maxSharedBytes = 64 << 20
+	entryOverhead  = 128
+)
+
+// shared is what plugins share: values by name, and queues. Plugins see those of their own vm_id. It may be used from any goroutine.
+type sharedStore struct {
+	mu     sync.Mutex
+	values map[[2]string]sharedValue // by vm_id and name
+	queues []*sharedQueue
+	size   int
+}
+
+type sharedValue struct {
+	value []byte
+	cas   uint32 // changes with each change
+}
+
+// queue passes messages from plugins to the one that has registered it.
+type sharedQueue struct {
+	vmID, name  string
+	messages    [][]byte
+	consumer    *instance // that has registered it last
+	unannounced int       // messages of which it has not been told yet
+}
+
+// announce tells the plugin of a queue of each message, one after the other.
+func (s *sharedStore) notifyConsumer(q *sharedQueue, token uint64) {
+	for more := true; more; {
+		s.mu.Lock()
+		in := q.consumer
+		s.mu.Unlock()
+		in.invokeRoot(nil, nil, onQueueReady, rootContextID, token)
+		s.mu.Lock()
+		q.unannounced--
+		more = q.unannounced > 0
+		s.mu.Unlock()
+	}
+}
+
+// hold counts bytes. false: there are too many.
+func (s *sharedStore) reserve(pool *memoryPool, more int) bool {
+	if more <= 0 {
+		pool.release(int64(-more))
+	} else if int64(s.size+more) > min(maxSharedBytes, pool.limit()/8) || pool.reserve("shared data", int64(more), 0) != nil {
+		return false
+	}
+	s.size += more
+	return true
+}
+
+func getSharedData(in *instance, a []uint64) abiStatus {
+	name := in.readBytes(a[0], a[1])
+	all := &in.plugin.host.sharedData
+	all.mu.Lock()
+	v, ok := all.values[[2]string{in.plugin.vmID, string(name)}]
+	all.mu.Unlock()
+	if !ok {
+		return statusNotFound
+	}
+	if got := copyToPlugin(in, v.value, a[2], a[3]); got != statusOK {
+		return got
+	}
+	return in.writeUint32(a[4], v.cas)
+}
+
+func setSharedData(in *instance, a []uint64) abiStatus {
+	name := in.readBytes(a[0], a[1])
+	value := in.readBytes(a[2], a[3])
+	all, key, cas := &in.plugin.host.sharedData, [2]string{in.plugin.vmID, string(name)}, uint32(a[4]) //nolint:gosec // it has 32 bits
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	old, exists := all.values[key]
+	if exists && cas != 0 && cas != old.cas {
+		return statusCasMismatch
+	}
+	more := len(value) - len(old.value)
+	if !exists {
+		more += len(name) + entryOverhead
+	}
+	if !all.reserve(in.plugin.host.memory, more) {
+		return in.failOnLimit("shared data")
+	}
+	if all.values == nil {
+		all.values = map[[2]string]sharedValue{}
+	}
+	all.values[key] = sharedValue{slices.Clone(value), old.cas + 1}
+	return statusOK
+}
+
+// token is that of a queue by its name; 0: there is none.
+func (s *sharedStore) queueToken(vm, name string) uint32 {
+	return uint32(1 + slices.IndexFunc(s.queues, func(q *sharedQueue) bool { return q.vmID == vm && q.name == name })) //nolint:gosec // few
+}
+
+func registerQueue(in *instance, a []uint64) abiStatus {
+	all, name := &in.plugin.host.sharedData, string(in.readBytes(a[0], a[1]))
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if all.queueToken(in.plugin.vmID, name) == 0 { // else another instance has made it, or an older configuration
+		if !all.reserve(in.plugin.host.memory, len(name)+entryOverhead) {
+			return in.failOnLimit("shared data")
+		}
+		all.queues = append(all.queues, &sharedQueue{vmID: in.plugin.vmID, name: name})
+	}
+	token := all.queueToken(in.plugin.vmID, name)
+	all.queues[token-1].consumer = in
+	return in.writeUint32(a[2], token)
+}
+
+func resolveQueue(in *instance, a []uint64) abiStatus {
+	all, vm := &in.plugin.host.sharedData, cmp.Or(string(in.readBytes(a[0], a[1])), in.plugin.vmID)
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if token := all.queueToken(vm, string(in.readBytes(a[2], a[3]))); token != 0 {
+		return in.writeUint32(a[4], token)
+	}
+	return statusNotFound
+}
+
+// queue finds a queue by its token.
+func (s *sharedStore) queueByToken(token uint64) *sharedQueue {
+	if token > 0 && token <= uint64(len(s.queues)) {
+		return s.queues[token-1]
+	}
+	return nil
+}
+
+func enqueue(in *instance, a []uint64) abiStatus {
+	value := in.readBytes(a[1], a[2])
+	all := &in.plugin.host.sharedData
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	q := all.queueByToken(a[0])
+	if q == nil {
+		return statusNotFound
+	}
+	if !all.reserve(in.plugin.host.memory, len(value)+entryOverhead) {
+		return in.failOnLimit("shared data")
+	}
+	q.messages = append(q.messages, slices.Clone(value))
+	if q.unannounced++; q.unannounced == 1 {
+		go all.notifyConsumer(q, a[0])
+	}
+	return statusOK
+}
+
+func dequeue(in *instance, a []uint64) abiStatus {
+	all := &in.plugin.host.sharedData
+	all.mu.Lock()
+	q := all.queueByToken(a[0])
+	if q == nil || len(q.messages) == 0 {
+		all.mu.Unlock()
+		if q == nil {
+			return statusNotFound
+		}
+		return statusEmpty
+	}
+	value := q.messages[0]
+	q.messages[0] = nil
+	q.messages = q.messages[1:]
+	all.reserve(in.plugin.host.memory, -len(value)-entryOverhead)
+	all.mu.Unlock()
+	return copyToPlugin(in, value, a[1], a[2])
+}

@@ -1,0 +1,178 @@
+package h2
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// While many requests are under way, a download that nobody reads holds 4 KiB instead of 64, on connections that were there before as
+// well; when they are few again, it is as it was.
+func TestInitialWindowShrinksUnderLoad(t *testing.T) {
+	b := NewBudget(16 << 20)
+	if upTo, usual := b.ScaleWindows(64); upTo != 64 || !usual || b.initialWindow(normalInitialWindow, true) != normalInitialWindow {
+		t.Errorf("64 requests: windows of %d for up to %d", b.initialWindow(normalInitialWindow, true), upTo)
+	}
+	_, client := newConnPair(t, Options{}, Options{Budget: b}, func(s *Stream) {
+		readHead(t, s)
+		_ = s.WriteHead(okResponse(), false)
+		_, _ = io.Copy(struct{ io.Writer }{s}, &patternReader{n: 1 << 20})
+		_ = s.CloseWrite(nil)
+	})
+	early := openStream(t, client, getRequest("/"), true)
+	testutil.WaitFor(t, "the window is full", func() bool { return b.Queued() == 1<<16 })
+
+	b.ScaleWindows(5000)
+	const late = 20
+	var streams []*Stream
+	for range late {
+		streams = append(streams, openStream(t, client, getRequest("/"), true))
+	}
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 1<<16+late*minInitialWindow })
+	time.Sleep(10 * time.Millisecond)
+	if q := b.Queued(); q != 1<<16+late*minInitialWindow {
+		t.Errorf("%d bytes wait", q)
+	}
+	_, want := readChecksum(t, &patternReader{n: 1 << 20})
+	for _, s := range append(streams[:late/2], early) {
+		readHead(t, s)
+		if n, got := readChecksum(t, s); n != 1<<20 || got != want {
+			t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
+		}
+	}
+
+	b.ScaleWindows(1)
+	last := openStream(t, client, getRequest("/"), true)
+	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.Queued() == (late/2+1)<<16 })
+	readHead(t, last)
+	if n, got := readChecksum(t, last); n != 1<<20 || got != want {
+		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
+	}
+}
+
+// Windows that change all the time lose no byte and stop nobody, whichever side sends, with golang.org/x/net on the other one.
+func TestInitialWindowChangesDuringTransfer(t *testing.T) {
+	b := NewBudget(16 << 20)
+	done := make(chan struct{})
+	var changing, moving sync.WaitGroup
+	changing.Go(func() {
+		for n := int64(1); ; n = n*7%10_007 + 1 {
+			select {
+			case <-done:
+				return
+			case <-time.After(time.Millisecond):
+				b.ScaleWindows(n)
+			}
+		}
+	})
+	const streams, length = 10, 3 << 20
+	_, want := readChecksum(t, &patternReader{n: length})
+	slowly := func(r io.Reader) {
+		t.Helper()
+		n, got := readChecksum(t, readerFunc(func(p []byte) (int, error) {
+			k, err := r.Read(p[:min(len(p), 30_000)])
+			if k%13 == 0 {
+				time.Sleep(time.Millisecond)
+			}
+			return k, err
+		}))
+		if n != length || got != want {
+			t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
+		}
+	}
+
+	download := dialClient(t, startGoServer(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.Copy(w, &patternReader{n: length}) }), Options{Budget: b})
+	upload := startServerWithOptions(t, Options{Budget: b}, func(s *Stream) {
+		if _, err := s.ReadHead(new(message.Head)); err != nil {
+			t.Error(err)
+			return
+		}
+		slowly(s)
+		_ = s.WriteHead(okResponse(), true)
+	})
+	client := newGoClient(t)
+	for range streams {
+		moving.Go(func() {
+			s := openStream(t, download, getRequest("/"), true)
+			readHead(t, s)
+			slowly(s)
+		})
+		moving.Go(func() {
+			resp, err := client.Post("https://"+upload+"/", "x/y", &patternReader{n: length})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			_ = resp.Body.Close()
+		})
+	}
+	moving.Wait()
+	close(done)
+	changing.Wait()
+	testutil.WaitFor(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.Queued() == 0 })
+}
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+// Clients that have thousands of tunnels open may send less into each at first: they could fill all of them at once.
+func TestInitialWindowShrinksWithManyTunnels(t *testing.T) {
+	b := NewBudget(1 << 20)
+	done := make(chan struct{})
+	_, client := newConnPair(t, Options{Budget: b}, Options{}, func(s *Stream) {
+		readHead(t, s)
+		_ = s.WriteHead(okResponse(), false)
+		<-done
+	})
+	defer close(done)
+	var tunnels []*Stream
+	for range 64 {
+		s := openStream(t, client, connectHead(), false)
+		readHead(t, s)
+		tunnels = append(tunnels, s)
+	}
+	testutil.WaitFor(t, "the client knows", func() bool {
+		client.out.mu.Lock()
+		defer client.out.mu.Unlock()
+		return tunnels[0].send.window == 8<<10
+	})
+	for _, s := range tunnels {
+		go func() { _, _ = s.Write(make([]byte, 64<<10)) }()
+	}
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 64*8<<10 })
+	for _, s := range tunnels {
+		s.Reset(message.Cancel)
+	}
+	testutil.WaitFor(t, "new tunnels have the usual window", func() bool {
+		return b.tunnelCount.Load() == 0 && b.initialWindow(normalInitialWindow, false) == normalInitialWindow
+	})
+}
+
+// Nothing that SETTINGS allow is sent before their acknowledgement: a peer may take it for an overflow. The frame is long, so that a writer
+// who is woken by its first setting has time.
+func TestSettingsAckPrecedesData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		sc := newScene(t, splitQuoted("client controls=10000000"))
+		defer sc.finish()
+		sc.runPeerLine(splitQuoted("SETTINGS 4=0"))
+		sc.runCallLine(splitQuoted("1 send POST"))
+		sc.runCallLine(splitQuoted("1 write 100"))
+		for window := 1; window <= 20; window++ {
+			sc.outcome()
+			sc.runPeerLine(append([]string{"SETTINGS"}, slices.Repeat([]string{fmt.Sprint("4=", window)}, 2000)...))
+			synctest.Wait()
+			if len(sc.output) != 2 || sc.output[0].text != "< ACK" {
+				t.Fatal(sc.output)
+			}
+		}
+	})
+}

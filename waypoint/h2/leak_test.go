@@ -1,0 +1,108 @@
+package h2
+
+import (
+	"io"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Whatever two sides do to a stream, and whenever they give it up, nothing of it is left: no stream, no handler, no byte in the budget.
+func TestRandomOperationsLeakNothing(t *testing.T) {
+	sb, cb := NewBudget(64<<20), NewBudget(64<<20)
+	lenient := Limits{ResetBurst: 1 << 30, ControlBurst: 1 << 30}
+	server, client := newConnPair(t, Options{Budget: sb, Workers: &WorkerPool{}, Limits: lenient}, Options{Budget: cb, Limits: lenient}, func(s *Stream) {
+		var h message.Head
+		if _, err := s.ReadHead(&h); err != nil {
+			return
+		}
+		if h.Method == "CONNECT" {
+			if s.WriteHead(okResponse(), false) == nil {
+				doRandomOperations(s.Tunnel())
+			}
+			return
+		}
+		doRandomOperations(streamAsConn{s})
+	})
+	var all sync.WaitGroup
+	for range 16 {
+		all.Go(func() {
+			for end := time.Now().Add(time.Second); time.Now().Before(end); {
+				s, err := client.Open()
+				if err != nil {
+					time.Sleep(time.Millisecond)
+					continue
+				}
+				h := getRequest("/")
+				if rand.IntN(2) == 0 {
+					h = connectHead()
+				} else if rand.IntN(2) == 0 {
+					h.Fields.Append("x", strings.Repeat("x", 5000))
+				}
+				if rand.IntN(8) == 0 {
+					go s.Reset(message.Cancel)
+				}
+				if s.WriteHead(h, false) == nil {
+					doRandomOperations(streamAsConn{s})
+				}
+				s.Reset(message.Cancel)
+			}
+		})
+	}
+	all.Wait()
+	if server.Err() != nil || client.Err() != nil {
+		t.Fatal(server.Err(), client.Err())
+	}
+	left := func(c *Conn) int {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		return c.openStreams + len(c.streams) + c.runningHandlers
+	}
+	testutil.WaitFor(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
+	for side, b := range map[string]*Budget{"server": sb, "client": cb} {
+		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.Grown() == 0 })
+		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.Queued() == 0 })
+		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.Held() == 0 })
+	}
+}
+
+// whole is a stream as a tunnel.
+type streamAsConn struct{ *Stream }
+
+func (w streamAsConn) CloseWrite() error { return w.Stream.CloseWrite(nil) }
+func (w streamAsConn) Close() error      { w.Reset(message.Cancel); return nil }
+
+// anything does some of what may be done to a stream.
+func doRandomOperations(c message.Conn) {
+	defer time.AfterFunc(2*time.Millisecond, func() { c.Reset(message.Cancel) }).Stop() // both sides may wait for each other
+	if s, ok := c.(streamAsConn); ok && s.conn.isClient {
+		var h message.Head
+		if rand.IntN(3) > 0 {
+			_, _ = s.ReadHead(&h)
+		}
+	} else if ok {
+		_ = s.WriteHead(&message.Head{Status: 200}, rand.IntN(4) == 0)
+	}
+	b := make([]byte, 40<<10)
+	for range rand.IntN(8) {
+		switch rand.IntN(7) {
+		case 0, 1:
+			_, _ = c.Write(b[:rand.IntN(len(b))])
+		case 2:
+			go func() { _, _ = c.Write(make([]byte, 20<<10)) }()
+		case 3:
+			_ = c.CloseWrite()
+		case 4:
+			_, _ = io.ReadAtLeast(c, b, 1+rand.IntN(len(b)-1))
+		case 5:
+			_ = c.Close()
+		case 6:
+			c.Reset(message.NoError)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package h2
+
+import (
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// far is one end of a path that takes its time and carries any amount.
+type delayedConn struct {
+	net.Conn
+	oneWayDelay *atomic.Int64 // how long one way takes now
+	reportsRTT  bool          // … which the transport tells
+	out         chan delayedWrite
+
+	once   sync.Once
+	closed chan struct{}
+}
+
+type delayedWrite struct {
+	data      []byte
+	deliverAt time.Time
+}
+
+func newDelayedConn(nc net.Conn, oneWayDelay *atomic.Int64, reportsRTT bool) *delayedConn {
+	f := &delayedConn{Conn: nc, oneWayDelay: oneWayDelay, reportsRTT: reportsRTT, out: make(chan delayedWrite, 1<<16), closed: make(chan struct{})}
+	go func() {
+		for {
+			select {
+			case p := <-f.out:
+				time.Sleep(time.Until(p.deliverAt))
+				if _, err := nc.Write(p.data); err != nil {
+					return
+				}
+			case <-f.closed:
+				return
+			}
+		}
+	}()
+	return f
+}
+
+func (f *delayedConn) Write(b []byte) (int, error) {
+	select {
+	case f.out <- delayedWrite{append([]byte(nil), b...), time.Now().Add(time.Duration(f.oneWayDelay.Load()))}:
+		return len(b), nil
+	case <-f.closed:
+		return 0, net.ErrClosed
+	}
+}
+
+func (f *delayedConn) Close() error {
+	f.once.Do(func() { close(f.closed) })
+	return f.Conn.Close()
+}
+
+func (f *delayedConn) RoundTrip() time.Duration {
+	if !f.reportsRTT {
+		return 0
+	}
+	return 2 * time.Duration(f.oneWayDelay.Load())
+}
+
+// An upload takes few round trips, however long one is. When the path has become longer since the connection was opened, that is found out in a second or two.
+func TestUploadAdaptsToRTT(t *testing.T) {
+	const size = 32 << 20
+	for _, c := range []struct {
+		name          string
+		reportsRTT    bool // to the transport
+		from, to      time.Duration
+		maxRoundTrips int // round trips of the first upload over the longer path
+	}{
+		{"measured by the transport", true, 20 * time.Millisecond, 200 * time.Millisecond, 20},
+		{"measured by HTTP/2", false, 20 * time.Millisecond, 200 * time.Millisecond, 30},
+		{"from near to far", false, 200 * time.Microsecond, 20 * time.Millisecond, 80},
+		{"from near to very far", false, 200 * time.Microsecond, 200 * time.Millisecond, 30},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var oneWayDelay atomic.Int64
+				oneWayDelay.Store(int64(c.from / 2))
+				a, b := net.Pipe()
+				serverConn, clientConn := newDelayedConn(a, &oneWayDelay, c.reportsRTT), newDelayedConn(b, &oneWayDelay, c.reportsRTT)
+				server, client := NewServer(serverConn, Options{}, respondAfterBody), NewClient(clientConn, Options{})
+				go func() { _ = server.Serve() }()
+				go func() { _ = client.Serve() }()
+				upload := func() int {
+					began := time.Now()
+					s := openStream(t, client, getRequest("/"), false)
+					if _, err := io.Copy(s, &patternReader{n: size}); err != nil {
+						t.Fatal(err)
+					}
+					_ = s.CloseWrite(nil)
+					readHead(t, s)
+					return int(time.Since(began) / (2 * time.Duration(oneWayDelay.Load())))
+				}
+				if n := upload(); n > 20 && c.from > time.Millisecond {
+					t.Errorf("32 MiB took %d round trips; with windows of 4 MiB it is 8, and some until they have grown", n)
+				}
+				oneWayDelay.Store(int64(c.to / 2))
+				for range 2 { // a fast one may be over before enough PINGs have measured
+					if n := upload(); n > c.maxRoundTrips {
+						t.Errorf("%d round trips when the path had become longer", n)
+					}
+				}
+				if n := upload(); n > 20 {
+					t.Errorf("%d round trips when that was known", n)
+				}
+				client.Close(nil)
+				server.Close(nil)
+				time.Sleep(time.Second) // until what is under way has come
+			})
+		})
+	}
+}
+
+// echoLength answers when it has read everything.
+func respondAfterBody(s *Stream) {
+	if _, err := io.Copy(io.Discard, s); err == nil {
+		_ = s.WriteHead(okResponse(), true)
+	}
+}

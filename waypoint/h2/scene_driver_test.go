@@ -1,0 +1,352 @@
+package h2
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// call does what a line with "!" says.
+func (sc *scene) runCallLine(words []string) {
+	id, err := strconv.ParseUint(words[0], 10, 32)
+	if err != nil {
+		if result := sc.callConn(words[0], append(words[1:], "0s")[0]); result != nil {
+			sc.recordf(0, "= %v", result)
+		}
+		return
+	}
+	u := sc.driverFor(uint32(id))
+	switch verb := words[1]; {
+	case u == nil, verb == "open":
+	case verb == "return", verb == "panic", verb == "park", verb == "park-slowly", verb == "go-on":
+		u.commands <- verb
+	default:
+		var returned atomic.Bool
+		go func() {
+			result := u.call(verb, words[2:])
+			if returned.Store(true); result != "ok" || u.clearBlocked(verb) {
+				sc.recordf(u.id, "= %d %s: %s", id, verb, result)
+			}
+		}()
+		if synctest.Wait(); !returned.Load() {
+			sc.recordf(u.id, "= %d %s waits", id, verb)
+			u.markBlocked(verb)
+		}
+	}
+}
+
+func (sc *scene) callConn(verb, arg string) (result any) {
+	c := sc.conn
+	switch verb {
+	case "wait":
+		time.Sleep(sc.parseDuration(arg))
+	case "serve":
+		go sc.serve()
+	case "shutdown":
+		c.Shutdown(sc.parseDuration(arg))
+	case "close":
+		c.Close(map[string]error{"calm": newConnError(message.EnhanceYourCalm, "as asked")}[arg])
+	case "ping":
+		c.Ping()
+	case "can-open":
+		return c.CanOpen()
+	case "opened":
+		return c.Stats().Opened
+	case "rtt":
+		return fmt.Sprintf("shortest %v, now %v", c.RTT(), c.currentRTT(int64(time.Since(c.startTime))))
+	case "park-idle":
+		return c.ParkIdle()
+	case "at-work":
+		n, stalled := c.BusyStreams()
+		return fmt.Sprintf("%d, %d stalled", n, stalled)
+	case "give-up-one":
+		return c.ShedStream()
+	case "divide":
+		sc.budget.ScaleWindows(int64(sc.parseInt(arg)))
+	case "others-queue":
+		n := int64(sc.parseInt(arg))
+		sc.budget.addQueued(n - sc.otherQueuedBytes)
+		sc.otherQueuedBytes = n
+	case "next-number":
+		c.mu.Lock()
+		c.nextID = uint32(sc.parseInt(arg))
+		c.mu.Unlock()
+	case "forget": // how streams have ended, as after hundreds of others
+		c.mu.Lock()
+		c.closedIDs = closedStreams{}
+		c.mu.Unlock()
+	case "refused-early":
+		c.reader.earlyRejectCount = sc.parseInt(arg)
+	case "read-buffer":
+		sc.wire.update(func(w *memoryTransport) { result = w.lastReadSize })
+	case "pieces":
+		sc.wire.update(func(w *memoryTransport) { result, w.lastWriteSizes = w.lastWriteSizes, nil })
+	default:
+		sc.t.Fatal("unknown call ", verb)
+	}
+	return result
+}
+
+// user has a stream of our side. A call that succeeds at once, and has nothing to tell, leaves no line.
+type streamDriver struct {
+	blockInPark             bool // in Park, until it is told to go on
+	scene                   *scene
+	id                      uint32
+	stream                  *Stream
+	commands                chan string // for a server's handler
+	bytesRead, bytesWritten atomic.Int64
+	blockedCalls            map[string]bool // calls; scene.mu guards it
+}
+
+func (sc *scene) newDriver(id uint32, s *Stream) *streamDriver {
+	u := &streamDriver{scene: sc, id: id, stream: s, commands: make(chan string, 1), blockedCalls: map[string]bool{}}
+	sc.mu.Lock()
+	sc.drivers[id] = u
+	sc.mu.Unlock()
+	u.watchResets()
+	return u
+}
+
+// user returns who has a stream. A client opens one that it does not have yet.
+func (sc *scene) driverFor(id uint32) *streamDriver {
+	sc.mu.Lock()
+	u := sc.drivers[id]
+	sc.mu.Unlock()
+	if u != nil {
+		return u
+	}
+	s, err := sc.conn.Open()
+	if err != nil {
+		sc.recordf(id, "= %d open: %v", id, err)
+		return nil
+	}
+	return sc.newDriver(id, s)
+}
+
+func (u *streamDriver) markBlocked(verb string) {
+	u.scene.mu.Lock()
+	defer u.scene.mu.Unlock()
+	u.blockedCalls[verb] = true
+}
+
+func (u *streamDriver) clearBlocked(verb string) bool {
+	u.scene.mu.Lock()
+	defer u.scene.mu.Unlock()
+	defer delete(u.blockedCalls, verb)
+	return u.blockedCalls[verb]
+}
+
+func (u *streamDriver) watchResets() {
+	u.stream.OnReset(func(e *message.ResetError) { u.scene.recordf(u.id, "= %d is told: %s", u.id, formatError(e)) })
+}
+
+func (sc *scene) handle(s *Stream) { sc.newDriver(s.id, s).runCommands() }
+
+// obey is a server's handler.
+func (u *streamDriver) runCommands() {
+	for order := range u.commands {
+		switch order {
+		case "return":
+			return
+		case "panic":
+			panic("as asked")
+		}
+		u.blockInPark = order == "park-slowly"
+		if (tunnel{u.stream}).AwaitOrPark(u) {
+			u.scene.recordf(u.id, "= %d is parked", u.id)
+			return
+		}
+		u.scene.recordf(u.id, "= %d is awake", u.id)
+	}
+}
+
+func (u *streamDriver) Park() func() {
+	if u.blockInPark {
+		<-u.commands
+	}
+	return func() {
+		u.scene.recordf(u.id, "= %d is resumed", u.id)
+		u.runCommands()
+	}
+}
+
+// leave does what the owner of a stream has to do at last.
+func (u *streamDriver) release() {
+	if close(u.commands); u.scene.conn.isClient {
+		u.stream.Reset(message.Cancel)
+	}
+}
+
+func (u *streamDriver) call(verb string, args []string) string {
+	s, t := u.stream, tunnel{u.stream}
+	n := func(i int) int { return u.scene.parseInt(args[i]) }
+	switch verb {
+	case "head":
+		return u.readHead()
+	case "read":
+		p := make([]byte, n(0))
+		k, err := s.Read(p)
+		return u.describeRead(p[:k], err)
+	case "read-block":
+		b, err := s.ReadBlock(int64(n(0)))
+		if b == nil {
+			return "none, " + formatError(err)
+		}
+		defer b.Free()
+		return u.describeRead(b.Bytes(), err)
+	case "await":
+		return formatError(s.Await())
+	case "await-for":
+		return fmt.Sprint(t.AwaitFor(u.scene.parseDuration(args[0])))
+	case "buffered":
+		k, complete := s.Buffered()
+		return fmt.Sprintf("%d, complete %v, readable %v", k, complete, t.Readable())
+	case "trailer":
+		if f := s.Trailer(); f != nil {
+			return strings.TrimSpace(formatHeaders(f))
+		}
+		return "none"
+	case "send":
+		return formatError(s.WriteHead(u.parseHead(args)))
+	case "write":
+		k, err := s.Write(u.nextBodyBytes(n(0)))
+		if k != n(0) {
+			u.bytesWritten.Add(int64(k - n(0)))
+			return fmt.Sprintf("%d bytes, %s", k, formatError(err))
+		}
+		return formatError(err)
+	case "write-block":
+		return formatError(s.WriteBlock(u.nextBlock(n(0))))
+	case "write-other-block":
+		return formatError(s.WriteBlock(foreignBlock{u, u.nextBodyBytes(n(0))}))
+	case "write-framed":
+		return formatError(t.WriteFramed(u.nextBodyBytes(n(0)), u.nextBodyBytes(n(1)), nil, u.nextBodyBytes(n(2))))
+	case "write-framed-block":
+		before, b := u.nextBodyBytes(n(0)), u.nextBlock(n(1))
+		return formatError(t.WriteFramed(before, b.Bytes(), b, u.nextBodyBytes(n(2))))
+	case "flush":
+		return formatError(s.Flush())
+	case "end":
+		h, _ := u.parseHead(append([]string{"200"}, args...))
+		return formatError(s.CloseWrite(&h.Fields))
+	case "close":
+		return formatError(t.Close())
+	case "reset":
+		s.Reset(message.Cancel)
+	case "stop-reading":
+		return fmt.Sprint(s.StopReading())
+	case "close-idle":
+		t.CloseIdle(u.scene.parseDuration(args[0]))
+	case "grown":
+		return fmt.Sprint(t.Grown())
+	case "watch":
+		u.watchResets()
+	case "unwatch":
+		s.OnReset(nil)
+	default:
+		u.scene.t.Error("unknown call ", verb)
+	}
+	return "ok"
+}
+
+func (u *streamDriver) readHead() string {
+	h := message.Head{Method: "stale", Status: 999}
+	end, err := u.stream.ReadHead(&h)
+	if err != nil && h.Status == 999 {
+		if end {
+			return "end, " + formatError(err)
+		}
+		return formatError(err)
+	}
+	text := strings.Join(strings.Fields(fmt.Sprintln(cmp.Or(h.Method, strconv.Itoa(h.Status)), h.Scheme, h.Authority, h.Path, h.Upgrade)), " ") + formatHeaders(&h.Fields)
+	if end {
+		text += " end"
+	}
+	if err != nil {
+		text += ", " + formatError(err)
+	}
+	return text
+}
+
+// headOf makes a head of a method or a status, "end", and fields.
+func (u *streamDriver) parseHead(words []string) (h *message.Head, end bool) {
+	h = &message.Head{Method: words[0], Authority: "a", Path: "/"}
+	if status, err := strconv.Atoi(words[0]); err == nil {
+		h = &message.Head{Status: status}
+	}
+	outside := map[string]*string{":scheme": &h.Scheme, ":authority": &h.Authority, ":path": &h.Path, ":protocol": &h.Upgrade}
+	for _, w := range words[1:] {
+		name, value, _ := strings.Cut(w, "=")
+		if count, ok := strings.CutPrefix(value, "x*"); ok {
+			value = strings.Repeat("x", u.scene.parseInt(count))
+		}
+		switch {
+		case w == "end":
+			end = true
+		case outside[name] != nil:
+			*outside[name] = value
+		default:
+			h.Fields.Append(name, value)
+		}
+	}
+	return h, end
+}
+
+func (u *streamDriver) nextBodyBytes(n int) []byte {
+	return patternBytes(int(u.bytesWritten.Add(int64(n)))-n, n)
+}
+
+// block is one as a connection receives it.
+func (u *streamDriver) nextBlock(n int) message.Block {
+	c := newChunk(largeChunkSize)
+	c.w += copy(c.freeSpace(), u.nextBodyBytes(n))
+	return c
+}
+
+// otherBlock is not from a connection of this package.
+type foreignBlock struct {
+	driver *streamDriver
+	data   []byte
+}
+
+func (b foreignBlock) Bytes() []byte { return b.data }
+
+func (b foreignBlock) Free() {
+	b.driver.scene.recordf(b.driver.id, "= %d: the block is given back", b.driver.id)
+}
+
+func (u *streamDriver) describeRead(p []byte, err error) string {
+	if !bytes.Equal(p, patternBytes(int(u.bytesRead.Add(int64(len(p))))-len(p), len(p))) {
+		u.scene.t.Errorf("stream %d: other bytes were read than sent", u.id)
+	}
+	if err != nil && len(p) == 0 {
+		return formatError(err)
+	}
+	return fmt.Sprintf("%d bytes", len(p))
+}
+
+func formatHeaders(f *header.Fields) (text string) {
+	for _, e := range f.All() {
+		text += " " + e.Name + "=" + abbreviateXRun(e.Value)
+	}
+	return text
+}
+
+func formatError(err error) string {
+	if err == nil {
+		return "ok"
+	}
+	text := abbreviateXRun(strings.ReplaceAll(err.Error(), "h2: ", ""))
+	if m := message.AsMalformed(err); m != nil {
+		text = strings.Replace(text, "malformed message", fmt.Sprint("malformed ", m.Status), 1)
+	}
+	return text
+}

@@ -1,0 +1,276 @@
+package h2
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// frugal is a client that gives credit only for what it is told to have read, neither to streams nor to the connection.
+type manualCreditClient struct {
+	t                *testing.T
+	server           *Conn
+	fr               *http2.Framer
+	block            bytes.Buffer
+	enc              *hpack.Encoder
+	nextID           uint32
+	data             chan *http2.DataFrame // of the streams from watched on
+	firstWatchedID   atomic.Uint32
+	firstStreamBytes atomic.Int64 // bytes of the first stream
+}
+
+// newFrugal connects to a server that answers with as many bytes as the path says; "/endless": it never ends; "/talk/…": it answers with
+// so many whenever the client says something.
+func newManualCreditClient(t *testing.T, stream, connection uint32) *manualCreditClient {
+	t.Helper()
+	ready := make(chan *Conn, 1)
+	addr := listenTLS(t, func(nc net.Conn) {
+		c := NewServer(nc, Options{}, func(s *Stream) {
+			var h message.Head
+			if _, err := s.ReadHead(&h); err != nil || s.WriteHead(okResponse(), false) != nil {
+				return
+			}
+			if talk, ok := strings.CutPrefix(h.Path, "/talk/"); ok {
+				size, _ := strconv.Atoi(talk)
+				word, response := make([]byte, 1), make([]byte, size)
+				for {
+					if _, err := s.Read(word); err != nil {
+						return
+					}
+					if _, err := s.Write(response); err != nil {
+						return
+					}
+				}
+			}
+			size, err := strconv.Atoi(strings.TrimPrefix(h.Path, "/"))
+			for block := make([]byte, 2000); size > 0 || err != nil; size -= len(block) {
+				if _, err := s.Write(block); err != nil {
+					return
+				}
+			}
+			_ = s.CloseWrite(nil) // what fails the client sees
+		})
+		ready <- c
+		_ = c.Serve()
+	})
+	fr, nc := dialRawClient(t, addr)
+	c := &manualCreditClient{t: t, server: <-ready, fr: fr, nextID: 1, data: make(chan *http2.DataFrame)}
+	t.Cleanup(func() { c.server.Close(nil); _ = nc.Close() })
+	c.enc = hpack.NewEncoder(&c.block)
+	c.firstWatchedID.Store(1 << 31)
+	c.must(fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: stream}))
+	c.must(fr.WriteWindowUpdate(0, connection-defaultWindow))
+	go func() {
+		defer close(c.data)
+		for {
+			f, err := fr.ReadFrame()
+			if err != nil {
+				return
+			}
+			if d, ok := f.(*http2.DataFrame); ok {
+				if d.StreamID == 1 {
+					c.firstStreamBytes.Add(int64(len(d.Data())))
+				}
+				if d.StreamID >= c.firstWatchedID.Load() {
+					c.data <- &http2.DataFrame{FrameHeader: d.FrameHeader}
+				}
+			}
+		}
+	}()
+	return c
+}
+
+func (c *manualCreditClient) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+func (c *manualCreditClient) sendRequest(path string) uint32 {
+	c.t.Helper()
+	c.block.Reset()
+	for _, f := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"}, {Name: ":path", Value: path}} {
+		c.must(c.enc.WriteField(f))
+	}
+	id := c.nextID
+	c.nextID += 2
+	talk := strings.HasPrefix(path, "/talk/")
+	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: c.block.Bytes(), EndHeaders: true, EndStream: !talk}))
+	return id
+}
+
+// stall begins n downloads that nobody reads.
+func (c *manualCreditClient) startStalledDownloads(n int) {
+	c.t.Helper()
+	for range n {
+		c.sendRequest("/endless")
+	}
+	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return countBlockedStreams(c.server) == n })
+	c.firstWatchedID.Store(c.nextID)
+}
+
+// frame waits for the next one of a stream that is not stalled.
+func (c *manualCreditClient) nextDataFrame(description string) *http2.DataFrame {
+	c.t.Helper()
+	select {
+	case d, ok := <-c.data:
+		if ok {
+			return d
+		}
+	case <-time.After(10 * time.Second):
+	}
+	c.t.Fatal("did not come: " + description)
+	return nil
+}
+
+// A client gives no credit for downloads that its application does not read, neither to the streams nor to the connection, as ztunnel.
+// However many of them there are, answers that are not large come through beside them; and each download goes on when it is read.
+func TestStalledStreamsLeaveRoom(t *testing.T) {
+	const stalled, response = 90, 2000
+	for _, windows := range []struct {
+		name               string
+		stream, connection uint32
+	}{
+		{"ztunnel's", 4 << 20, 16 << 20},
+		{"Go's", 1 << 20, 1 << 20},
+	} {
+		t.Run(windows.name, func(t *testing.T) {
+			c := newManualCreditClient(t, windows.stream, windows.connection)
+			c.startStalledDownloads(stalled)
+			for i := range 100 {
+				c.sendRequest(fmt.Sprint("/", response))
+				for !c.nextDataFrame(fmt.Sprintf("the end of answer %d", i)).StreamEnded() {
+				}
+				c.must(c.fr.WriteWindowUpdate(0, response)) // it is read
+			}
+			was := c.firstStreamBytes.Load()
+			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // all that has come is read
+			c.must(c.fr.WriteWindowUpdate(1, uint32(was)))
+			testutil.WaitFor(t, "the download that is read goes on", func() bool { return c.firstStreamBytes.Load() > was })
+		})
+	}
+}
+
+// reading is how an application's bytes are given credit for: when half as much has been read as the server may still send, on a stream and on
+// the connection. That is what Rust's h2 does, and so ztunnel.
+type autoCreditClient struct {
+	*manualCreditClient
+	windowLeft, uncredited map[uint32]int // by stream; 0: the connection
+	unreadStreams          map[uint32]bool
+}
+
+// reads begins to read; stalled streams have taken their part already.
+func (c *manualCreditClient) startReading(stream uint32) *autoCreditClient {
+	r := &autoCreditClient{manualCreditClient: c, windowLeft: map[uint32]int{0: int(connSendWindow(c.server))}, uncredited: map[uint32]int{}, unreadStreams: map[uint32]bool{}}
+	for id := c.nextID; id < c.nextID+200; id += 2 {
+		r.windowLeft[id] = int(stream)
+	}
+	return r
+}
+
+func (r *autoCreditClient) nextDataFrame(description string) *http2.DataFrame {
+	r.t.Helper()
+	f := r.manualCreditClient.nextDataFrame(description)
+	for _, on := range []uint32{0, f.StreamID} {
+		if r.windowLeft[on] -= int(f.Length); r.unreadStreams[f.StreamID] {
+			continue
+		}
+		if r.uncredited[on] += int(f.Length); r.uncredited[on] >= r.windowLeft[on]/2 {
+			r.must(r.fr.WriteWindowUpdate(on, uint32(r.uncredited[on])))
+			r.windowLeft[on] += r.uncredited[on]
+			r.uncredited[on] = 0
+		}
+	}
+	return f
+}
+
+// Beside two downloads that stand still another one goes on to its end.
+func TestDownloadCompletesDespiteStalledStreams(t *testing.T) {
+	const stream, connection, size = 4 << 20, 16 << 20, 32 << 20
+	c := newManualCreditClient(t, stream, connection)
+	c.startStalledDownloads(2)
+	r := c.startReading(stream)
+	c.sendRequest(fmt.Sprint("/", size))
+	for got := 0; got < size; {
+		got += int(r.nextDataFrame(fmt.Sprintf("more than %d bytes", got)).Length)
+	}
+}
+
+// Conversations go on beside downloads that stand still, although the client has read more than a megabyte of answers before it gives a stream
+// credit. Whoever goes on asking without reading the answers counts among those that stand still.
+func TestRequestsContinueDespiteStalledStreams(t *testing.T) {
+	const stream, connection, clients = 4 << 20, 16 << 20, 2
+	each := 1_600_000
+	if testing.Short() {
+		each /= 4
+	}
+	for _, of := range []struct{ stalled, nonReading, response int }{{10, 0, 2000}, {10, 0, 100_000}, {80, 0, 2000}, {0, 8, 10_000}, {10, 1, 5000}} {
+		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.nonReading, of.response), func(t *testing.T) {
+			c := newManualCreditClient(t, stream, connection)
+			testutil.WaitFor(t, "the server knows the window", func() bool { return connSendWindow(c.server) > connection-defaultWindow })
+			c.startStalledDownloads(of.stalled)
+			r := c.startReading(stream)
+			left, got := map[uint32]int{}, map[uint32]int{} // answers, bytes of the one that is coming
+			sendByte := func(id uint32) { c.must(c.fr.WriteData(id, false, []byte("?"))) }
+			for range of.nonReading {
+				id := c.sendRequest(fmt.Sprint("/talk/", of.response))
+				r.unreadStreams[id] = true
+				sendByte(id)
+			}
+			for range clients {
+				id := c.sendRequest(fmt.Sprint("/talk/", of.response))
+				left[id] = each / of.response
+				sendByte(id)
+			}
+			for len(left) > 0 {
+				f := r.nextDataFrame(fmt.Sprintf("an answer; to come: %v", left))
+				id := f.StreamID
+				if got[id] += int(f.Length); got[id] < of.response {
+					continue
+				}
+				got[id] = 0
+				if left[id] == 1 {
+					delete(left, id)
+					continue
+				}
+				if !r.unreadStreams[id] {
+					left[id]--
+				}
+				sendByte(id)
+			}
+		})
+	}
+}
+
+func connSendWindow(c *Conn) int64 {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	return c.out.window
+}
+
+// standing is how many streams wait for credit.
+func countBlockedStreams(c *Conn) int {
+	c.out.mu.Lock()
+	defer c.out.mu.Unlock()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := c.out.share.waiters
+	for _, s := range c.streams {
+		if s.send.window <= 0 {
+			n++
+		}
+	}
+	return n
+}

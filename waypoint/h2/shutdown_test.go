@@ -1,0 +1,151 @@
+package h2
+
+import (
+	"errors"
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A client that has opened as many streams as a connection carries is told so in two steps: those that were on their way when it
+// learnt of it are served like the others, later ones it has been told not to send. As Rust's h2 does, this one answers the PING behind the
+// first GOAWAY before it sends what was waiting.
+func TestMaxStreamsDrainsConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan error, 1)
+		nc, theirs := net.Pipe()
+		defer func() { _ = theirs.Close() }()
+		go func() {
+			ended <- NewServer(nc, Options{MaxStreams: 3}, func(s *Stream) {
+				_ = s.WriteHead(okResponse(), true) // what fails the client sees
+			}).Serve()
+		}()
+		_, _ = io.WriteString(theirs, http2.ClientPreface) // what fails shows in the first request
+		fr := http2.NewFramer(theirs, theirs)
+		_ = fr.WriteSettings()
+		next := uint32(1)
+		sendRequest := func() {
+			if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true, BlockFragment: getRequestHeaderBlock(t)}); err != nil {
+				t.Fatal(err)
+			}
+			next += 2
+		}
+		responded := map[uint32]bool{}
+		readGoAway := func() (last uint32, ping *[8]byte) {
+			for {
+				f, err := fr.ReadFrame()
+				if err != nil {
+					t.Fatal(err)
+				}
+				switch f := f.(type) {
+				case *http2.HeadersFrame:
+					responded[f.StreamID] = true
+				case *http2.PingFrame:
+					return last, &f.Data
+				case *http2.GoAwayFrame:
+					if f.ErrCode != http2.ErrCodeNo {
+						t.Fatalf("GOAWAY %v", f.ErrCode)
+					}
+					if last = f.LastStreamID; last != maxStreamID {
+						return last, nil
+					}
+				}
+			}
+		}
+		for range 3 {
+			sendRequest()
+		}
+		first, ping := readGoAway()
+		if first != maxStreamID || ping == nil {
+			t.Fatalf("the first GOAWAY names stream %d, want the highest number and a PING behind it", first)
+		}
+		sendRequest() // it was on its way
+		if err := fr.WritePing(true, *ping); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Millisecond) // all streams have ended by now
+		sendRequest()
+		if last, _ := readGoAway(); last != 9 {
+			t.Errorf("the second GOAWAY names stream %d, want 9", last)
+		}
+		for { // the last answer may come behind it
+			f, err := fr.ReadFrame()
+			if err != nil {
+				break
+			}
+			if h, ok := f.(*http2.HeadersFrame); ok {
+				responded[h.StreamID] = true
+			}
+		}
+		for id := uint32(1); id <= 9; id += 2 {
+			if !responded[id] {
+				t.Errorf("stream %d is not answered", id)
+			}
+		}
+		if err := <-ended; err != nil {
+			t.Errorf("the connection ends with %v", err)
+		}
+	})
+}
+
+func getRequestHeaderBlock(t *testing.T) []byte {
+	t.Helper()
+	var b []byte
+	for _, f := range []hpack.HeaderField{{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "http"}, {Name: ":authority", Value: "a"}, {Name: ":path", Value: "/"}} {
+		b = append(b, 0, byte(len(f.Name)))
+		b = append(b, f.Name...)
+		b = append(b, byte(len(f.Value)))
+		b = append(b, f.Value...)
+	}
+	return b
+}
+
+// A stream that a client has opened before its connection's time was over is not lost, although its head goes out afterwards.
+func TestStreamOpenedBeforeShutdownCompletes(t *testing.T) {
+	_, client := newConnPair(t, Options{}, Options{}, echoHandler)
+	s, err := client.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Shutdown(0)
+	if client.CanOpen() {
+		t.Error("it takes new streams")
+	}
+	if err := s.WriteHead(getRequest("/"), true); err != nil {
+		t.Fatal(err)
+	}
+	if h, _ := readHead(t, s); h.Status != 200 {
+		t.Error(h.Status)
+	}
+	if _, err := io.Copy(io.Discard, struct{ io.Reader }{s}); err != nil {
+		t.Error(err)
+	}
+	if err := waitDone(t, client); err != nil {
+		t.Error(err)
+	}
+}
+
+// Of one that was opened before its connection ended nothing is sent, and the error says so: another connection may be tried.
+func TestStreamOpenedBeforeCloseIsRetriable(t *testing.T) {
+	_, client := newConnPair(t, Options{}, Options{}, echoHandler)
+	s, err := client.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	client.Close(nil)
+	err = s.WriteHead(getRequest("/"), true)
+	var e *message.ResetError
+	if !errors.As(err, &e) || !e.IsRefusedStream() || !errors.Is(err, ErrGoAway) {
+		t.Error(err)
+	}
+	if n := client.ActiveStreams(); n != 0 {
+		t.Errorf("%d streams are left", n)
+	}
+}

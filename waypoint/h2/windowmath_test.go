@@ -1,0 +1,232 @@
+package h2
+
+import (
+	"math"
+	"testing"
+	"time"
+	"unsafe"
+)
+
+// The arithmetic of windows, by tables: what the scenes would need megabytes for.
+
+const (
+	kib = 1 << 10
+	mib = 1 << 20
+)
+
+func TestWindowShareMarks(t *testing.T) {
+	for _, want := range []windowShare{
+		{maxConnWindow: 64 * kib, reserveMark: 8 * kib, fairMark: 16 * kib, pageMark: 16 * kib, strictMark: 4 * kib, pageQuota: kib, smallQuota: kib},
+		{maxConnWindow: mib - 64, reserveMark: 131064, fairMark: 262128, pageMark: 262128, strictMark: 65532, pageQuota: 16383, smallQuota: 2621},
+		{maxConnWindow: mib, reserveMark: 511 * kib, fairMark: 256 * kib, pageMark: 256 * kib, strictMark: 64 * kib, pageQuota: 16 * kib, smallQuota: 2621},
+		{maxConnWindow: 16 * mib, reserveMark: 8*mib - kib, fairMark: 2796202, pageMark: 512 * kib, strictMark: 128 * kib, pageQuota: 256 * kib, smallQuota: 5242},
+	} {
+		var got windowShare
+		got.updateMarks(want.maxConnWindow)
+		if got.updateMarks(want.maxConnWindow - 1); got != want {
+			t.Errorf("%+v, want\n%+v", got, want)
+		}
+	}
+}
+
+// What a stream may take of ztunnel's windows, 16 MiB for the connection and 4 MiB for itself.
+func TestSendAllowance(t *testing.T) {
+	const last = 2796202
+	for _, c := range []struct {
+		name             string
+		left, sent, read int64
+		credited         bool
+		want             int64
+	}{
+		{name: "alone: all above the reserve", left: 16 * mib, want: 8*mib + kib},
+		{name: "beside an eighth of others", left: 13 * mib, sent: mib, want: 5*mib + kib},
+		{name: "beside more: half its own window", left: 13*mib - 1, sent: mib, want: mib + kib},
+		{name: "… unless it has had credit", left: 13*mib - 1, sent: mib, credited: true, want: 5*mib + kib - 1},
+		{name: "… to the byte", left: 11 * mib, sent: 2 * mib, want: kib},
+		{name: "a frame above the reserve", left: 8*mib + 31*kib, credited: true, want: 32 * kib},
+		{name: "less: no more than it leaves above the last line", left: 8*mib + 31*kib - 1, credited: true, want: 8*mib + 31*kib - 1 - last},
+		{name: "… what is under way counts", left: 5 * mib, sent: 2 * mib, read: mib, credited: true, want: 4*mib - last},
+		{name: "below it: a page", left: mib, sent: 100 * kib, read: 50 * kib, want: 206 * kib},
+		{name: "… down to the next line", left: 600 * kib, want: 88 * kib},
+		{name: "below that: a small message", left: 500 * kib, sent: 9000, read: 8000, want: 4242},
+		{name: "… down to the next line", left: 129 * kib, sent: 9000, read: 9000, want: kib},
+		{name: "at last what was read counts too", left: 128 * kib, sent: 5000, read: 5000, want: 242},
+		{name: "… as far as there is any", left: 7, want: 7},
+	} {
+		s := newStream(newConn(nil, Options{}, false), 1)
+		s.conn.out.share.updateMarks(16 * mib)
+		s.conn.out.window = c.left
+		s.send.initWindow(4 * mib)
+		s.send.window, s.send.peerReadBytes, s.send.creditReceived = 4*mib-c.sent, c.read, c.credited
+		if got := s.sendAllowance(); got != c.want {
+			t.Errorf("%s: %d, want %d", c.name, got, c.want)
+		}
+	}
+}
+
+// A peer's words show what it has read, up to a third of the window, or what it has given as credit at once, up to half of it.
+func TestInferPeerReads(t *testing.T) {
+	s := newStream(newConn(nil, Options{}, false), 1)
+	s.send.initWindow(1200)
+	for i, step := range []struct {
+		sent, credit int64
+		peerSends    bool
+		read, most   int64
+	}{
+		{sent: 100, peerSends: true, most: 1200}, // the word may have crossed
+		{sent: 100, most: 1200},
+		{peerSends: true, read: 100, most: 1200},
+		{sent: 900, peerSends: true, read: 200, most: 1200},
+		{peerSends: true, read: 400, most: 1200},
+		{credit: 50, read: 350, most: 1200},
+		{credit: 450, most: 1200},
+		{peerSends: true, read: 450, most: 1200},
+		{credit: 700, most: 1300},
+		{sent: 1000, peerSends: true, most: 1300},
+		{peerSends: true, read: 650, most: 1300},
+	} {
+		if s.send.window -= step.sent; step.credit > 0 {
+			s.addSendCredit(step.credit)
+		}
+		if step.peerSends {
+			s.dataFramesReceived.Add(1)
+		}
+		if s.inferPeerReads(); s.send.peerReadBytes != step.read || s.send.peakWindow != step.most {
+			t.Errorf("step %d: %d read of a window of %d, want %d of %d", i, s.send.peerReadBytes, s.send.peakWindow, step.read, step.most)
+		}
+	}
+	if !s.send.creditReceived {
+		t.Error("credit is not noted")
+	}
+}
+
+func TestBudgetScalesWindows(t *testing.T) {
+	for _, c := range []struct {
+		requests, window, upTo, growth int64
+	}{
+		{0, 64 * kib, 4, 512 * kib},
+		{4, 64 * kib, 4, 512 * kib},
+		{5, 32 * kib, 8, 128 * kib},
+		{64, 4 * kib, 64, 128 * kib},
+		{65, 2 * kib, math.MaxInt64, 128 * kib},
+		{10000, 2 * kib, math.MaxInt64, 128 * kib},
+	} {
+		b := NewBudget(mib)
+		upTo, usual := b.ScaleWindows(c.requests)
+		if got := b.initialWindow(64*kib, true); got != c.window || upTo != c.upTo || usual != (c.window == 64*kib) {
+			t.Errorf("%d requests: windows of %d up to %d, usual %v", c.requests, got, upTo, usual)
+		}
+		if large, small := b.initialWindow(mib, false), b.initialWindow(100, false); usual != (large == mib) || small != 100 {
+			t.Errorf("%d requests: options of 1 MiB and 100 bytes become %d and %d", c.requests, large, small)
+		}
+		if b.reserveGrowth(c.growth+1) || !b.reserveGrowth(c.growth) || b.Grown() != c.growth {
+			t.Errorf("%d requests: windows have grown by %d, want %d", c.requests, b.Grown(), c.growth)
+		}
+	}
+}
+
+// The windows of clients' tunnels are halved when together they have more than half the budget, and doubled when they have less than an eighth, until
+// what is configured holds again.
+func TestTunnelCountScalesWindows(t *testing.T) {
+	b := NewBudget(mib)
+	for _, c := range []struct{ tunnels, window int64 }{
+		{1, mib}, {0, mib}, {8, mib}, {9, 32 * kib}, {16, 32 * kib}, {17, 16 * kib}, {8, 16 * kib}, {7, 32 * kib}, {4, 32 * kib}, {3, mib}, {0, mib},
+		{128, 4 * kib}, {129, 2 * kib}, {1000, 2 * kib}, {64, 2 * kib}, {63, 4 * kib},
+	} {
+		for b.tunnelCount.Load() < c.tunnels {
+			b.addTunnels(1)
+		}
+		for b.tunnelCount.Load() > c.tunnels {
+			b.addTunnels(-1)
+		}
+		if got, ours := b.initialWindow(mib, false), b.initialWindow(mib, true); got != c.window || ours != mib {
+			t.Errorf("%d tunnels: %d, want %d; streams of this side %d", c.tunnels, got, c.window, ours)
+		}
+	}
+}
+
+func TestBudgetHalfLimitThresholds(t *testing.T) {
+	b := NewBudget(1)
+	if b.SetLimit(100); b.Limit() != 100 || b.Hold(51) || !b.Hold(49) || !b.Hold(1) || b.Hold(1) {
+		t.Errorf("%d are held of %d", b.Held(), b.Limit())
+	}
+	if b.Release(1); b.Held() != 49 {
+		t.Errorf("%d are held", b.Held())
+	}
+	if b.addQueued(50); b.shouldShrinkWindows() {
+		t.Error("half is not more than half")
+	}
+	if b.addQueued(1); !b.shouldShrinkWindows() {
+		t.Error("more than half waits")
+	}
+	b.reserveGrowth(2)
+	if b.releaseGrowth(1); b.Grown() != 1 {
+		t.Errorf("grown by %d", b.Grown())
+	}
+}
+
+// Over a distance the reader's pace is measured anew for each round trip.
+func TestWindowTargetForHighRTT(t *testing.T) {
+	const rtt = 10
+	for _, c := range []struct{ now, read, want, since, readAfter int64 }{
+		{now: 109, read: 300, want: 2400, since: 100, readAfter: 300},
+		{now: 110, read: 300, want: 2400, since: 110},
+		{now: 140, read: 300, want: 600, since: 140},
+		{now: 110, read: 900, want: 4000, since: 110},
+	} {
+		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read}
+		if got := w.targetForHighRTT(c.now, rtt); got != c.want || w.sampleStart != c.since || w.sampleBytes != c.readAfter {
+			t.Errorf("%+v: wants %d, %+v", c, got, w)
+		}
+	}
+}
+
+func TestWindowTargetForLowRTT(t *testing.T) {
+	const rtt = 10
+	for _, c := range []struct {
+		now, read   int64
+		queued      int
+		first       bool
+		want, since int64
+	}{
+		{now: 109, read: 500, queued: 124, want: 2000, since: 109},
+		{now: 109, read: 499, since: 100},
+		{now: 109, read: 500, queued: 125, since: 109},
+		{now: 110, read: 500, since: 110},
+		{now: 109, read: 500, first: true, since: 109},
+	} {
+		w := recvWindow{size: 1000, sampleStart: 100, sampleBytes: c.read, sampledBefore: !c.first}
+		if got := w.targetForLowRTT(c.now, rtt, c.queued); got != c.want || w.sampleStart != c.since || !w.sampledBefore || (w.sampleBytes == 0) != (c.since == c.now) {
+			t.Errorf("%+v: wants %d, %+v", c, got, w)
+		}
+	}
+}
+
+func TestRTTIncreaseDetection(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		known  time.Duration
+		recent [3]time.Duration
+		want   time.Duration
+	}{
+		{ms, [3]time.Duration{8 * ms, 9 * ms, 9 * ms}, 8 * ms},
+		{ms, [3]time.Duration{9 * ms, 9 * ms, 8*ms - 1}, ms},
+		{5 * ms, [3]time.Duration{20 * ms, 15 * ms, 20 * ms}, 15 * ms},
+		{5 * ms, [3]time.Duration{15*ms - 1, 20 * ms, 20 * ms}, 5 * ms},
+	} {
+		var p rttEstimator
+		for i, d := range c.recent {
+			p.recentProbes[i].Store(int64(d))
+		}
+		if got := p.adjustForIncrease(c.known); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+	}
+}
+
+// The next size that Go allocates for something with pointers is 576 bytes, and each object of it has a header.
+func TestStreamFitsIn512Bytes(t *testing.T) {
+	if n := unsafe.Sizeof(Stream{}); n > 512 {
+		t.Errorf("a stream has %d bytes", n)
+	}
+}

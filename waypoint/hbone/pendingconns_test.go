@@ -1,0 +1,80 @@
+package hbone_test
+
+import (
+	"crypto/tls"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// A client that opens connections without end, and says nothing on them, loses the oldest of them. Another client's stay, and so
+// do connections that have had a stream.
+func TestPendingConnFloodEvictsOnlyFlooder(t *testing.T) {
+	t.Parallel()
+	limiter := &hbone.PendingConnLimiter{Max: 10}
+	addr, _ := startAcceptor(t, func(s *h2.Stream, _ *message.Head) { serveEcho(s) }, func(a *hbone.Acceptor) { a.PendingConns = limiter })
+	from := func(ip string) net.Conn {
+		t.Helper()
+		c, err := (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(ip)}}).DialContext(t.Context(), "tcp", addr)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = c.Close() })
+		return c
+	}
+	open := func(c net.Conn, wanted bool) bool {
+		timeout := 5 * time.Second // less than a handshake may take
+		if wanted {
+			timeout = 50 * time.Millisecond
+		}
+		_ = c.SetReadDeadline(time.Now().Add(timeout)) // a closed connection tells at the next read
+		_, err := c.Read(make([]byte, 1))
+		return os.IsTimeout(err)
+	}
+	served := dialHTTP2(t, addr)
+	if _, err := openTunnel(t, served, "10.0.0.1:80"); err != nil {
+		t.Fatal(err)
+	}
+	quiet := []net.Conn{from("127.0.0.2"), from("127.0.0.2"), from("127.0.0.2")}
+	var flood []net.Conn
+	for i := range 20 {
+		flood = append(flood, from("127.0.0.3"))
+		// From the eighth on, each takes the place of another one. So they come in this order.
+		for end := time.Now().Add(5 * time.Second); int(limiter.Evicted.Load()) < i-6 && time.Now().Before(end); { //nolint:gosec // a few
+			time.Sleep(time.Millisecond)
+		}
+	}
+	for i, c := range quiet {
+		if !open(c, true) {
+			t.Errorf("connection %d of the client that has few has been closed", i)
+		}
+	}
+	for i, c := range flood {
+		want := i >= 13
+		if got := open(c, want); got != want {
+			t.Errorf("connection %d of the client that has many: open %v, wanted %v", i, got, want)
+		}
+	}
+	if _, err := openTunnel(t, served, "10.0.0.1:80"); err != nil {
+		t.Error("a connection that had a stream before:", err)
+	}
+
+	// One of the crowd's address that means it is served: it is the youngest.
+	c := tls.Client(from("127.0.0.3"), &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
+	h := h2.NewClient(c, h2.Options{})
+	go func() { _ = h.Serve() }()
+	defer h.Close(nil)
+	tunnel, err := openTunnel(t, h, "10.0.0.1:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(tunnel, "x"); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,226 @@
+package hbone
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
+)
+
+func newServerTLSConfig() *tls.Config {
+	return &tls.Config{Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()}, MinVersion: tls.VersionTLS13}
+}
+
+// tlsPair is a TLS connection over real sockets.
+func newTLSPair(t *testing.T) (server, client *TLSConn) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = l.Close() }()
+	raw, err := net.Dial("tcp", l.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	client = TLSClient(raw, &tls.Config{InsecureSkipVerify: true, MinVersion: tls.VersionTLS13}) //nolint:gosec // whom it talks to is not the question
+	accepted, err := l.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	server = TLSServer(accepted, newServerTLSConfig())
+	done := make(chan error, 1)
+	go func() { done <- server.Handshake() }()
+	if err := client.Handshake(); err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = server.Close(), client.Close() })
+	return server, client
+}
+
+// What is written arrives whole and in order, whatever the sizes, in both directions at once.
+func TestRecordsArriveInOrder(t *testing.T) {
+	server, client := newTLSPair(t)
+	sizes := []int{1, maxRecordSize, maxRecordSize + 1, 3 * maxRecordSize, maxBatchSize - 1, maxBatchSize, maxBatchSize + 1, 5*maxBatchSize + 7, 10}
+	var want bytes.Buffer
+	for i, n := range sizes {
+		want.Write(bytes.Repeat([]byte{byte('a' + i)}, n))
+	}
+	send := func(c *TLSConn, failed chan<- error) {
+		at := 0
+		for _, n := range sizes {
+			k, err := c.Write(want.Bytes()[at : at+n])
+			if err != nil || k != n {
+				t.Errorf("Write of %d: %d, %v", n, k, err)
+				break
+			}
+			at += n
+		}
+		failed <- c.CloseWrite()
+	}
+	failed := make(chan error, 2)
+	go send(server, failed)
+	go send(client, failed)
+	got := make(chan []byte, 1)
+	go func() {
+		b, _ := io.ReadAll(server)
+		got <- b
+	}()
+	b, err := io.ReadAll(client)
+	if err != nil || !bytes.Equal(b, want.Bytes()) {
+		t.Errorf("the client read %d bytes of %d, or others: %v", len(b), want.Len(), err)
+	}
+	if b := <-got; !bytes.Equal(b, want.Bytes()) {
+		t.Errorf("the server read %d bytes of %d, or others", len(b), want.Len())
+	}
+	for range 2 {
+		if err := <-failed; err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+// A Write that waits for a peer which does not read is interrupted by Close, and fails.
+func TestCloseInterruptsWrite(t *testing.T) {
+	server, _ := newTLSPair(t)
+	wrote := make(chan error, 1)
+	go func() {
+		big := make([]byte, 4*maxRecordSize) // waits in flush: too little to be sent before
+		for {
+			if _, err := server.Write(big); err != nil {
+				wrote <- err
+				return
+			}
+		}
+	}()
+	for range 500 {
+		if server.batcher.flushing.Load() {
+			time.Sleep(20 * time.Millisecond)
+			if server.batcher.flushing.Load() {
+				break
+			}
+		}
+		time.Sleep(time.Millisecond)
+	}
+	began := time.Now()
+	_ = server.Close() // its error is the interruption's
+	select {
+	case err := <-wrote:
+		if err == nil {
+			t.Error("a Write into a closed connection succeeded")
+		}
+	case <-time.After(4 * time.Second):
+		t.Fatal("Close does not interrupt Write")
+	}
+	if d := time.Since(began); d > 3*time.Second {
+		t.Errorf("Close took %v", d)
+	}
+	if _, err := server.Write(make([]byte, 2*maxRecordSize)); err == nil {
+		t.Error("Write after the end succeeded")
+	}
+}
+
+// The connection below is the socket itself, so that Reset and Readable find it.
+func TestNetConnIsTheSocket(t *testing.T) {
+	server, client := newTLSPair(t)
+	if _, ok := server.NetConn().(*net.TCPConn); !ok {
+		t.Errorf("NetConn is a %T", server.NetConn())
+	}
+	c := FromNetConn(client)
+	c.Reset(0)
+	if _, err := server.Read(make([]byte, 1)); err == nil || err == io.EOF { //nolint:errorlint // io.EOF is what it must not be
+		t.Errorf("after a reset the peer reads %v", err)
+	}
+}
+
+// Records that are held leave together: when they fill a system call, and with the flush. Others leave at once.
+func TestRecordBatcherFlushPoints(t *testing.T) {
+	s, peer := newSocketPair(t)
+	_ = peer.SetReadDeadline(time.Now().Add(30 * time.Second))
+	c := &recordBatcher{socket: s}
+	for i, step := range []struct {
+		do            string
+		size, arrives int
+	}{
+		{"", 1, 1}, {"hold", 10, 0}, {"", maxBatchSize - 11, 0}, {"", 1, maxBatchSize}, {"", 5, 0}, {"flush", 1, 6}, {"flush", 2, 2},
+	} {
+		got := make(chan []byte, 1)
+		go func() {
+			b, _ := io.ReadAll(io.LimitReader(peer, int64(step.arrives)))
+			got <- b
+		}()
+		switch step.do {
+		case "hold":
+			c.beginBatch()
+		case "flush":
+			if err := c.flush(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n, err := c.Write(make([]byte, step.size)); n != step.size || err != nil {
+			t.Fatal(i, n, err)
+		}
+		if b := <-got; len(b) != step.arrives || (c.buf == nil) != (step.arrives > 0) || c.flushing.Load() {
+			t.Fatalf("step %d: %d bytes have arrived, want %d; some are held: %v", i, len(b), step.arrives, c.buf != nil)
+		}
+	}
+}
+
+// Bytes that were only held have not been written: the error of the flush is the caller's, and so it is for all writes to come.
+func TestFlushErrorIsSticky(t *testing.T) {
+	for name, write := range map[string]func(*TLSConn) (int64, error){
+		"Write": func(c *TLSConn) (int64, error) {
+			n, err := c.Write(make([]byte, maxRecordSize+1))
+			return int64(n), err
+		},
+		"WriteBuffers": func(c *TLSConn) (int64, error) { return c.WriteBuffers([][]byte{{1}, {2}}) },
+	} {
+		server, _ := newTLSPair(t)
+		_ = server.SetWriteDeadline(time.Unix(1, 0))
+		for range 2 {
+			if n, err := write(server); n != 0 || !errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("%s: %d, %v", name, n, err)
+			}
+			_ = server.SetWriteDeadline(time.Time{})
+		}
+		if _, err := server.batcher.Write([]byte{1}); err == nil {
+			t.Errorf("%s: a record follows those that were lost", name)
+		}
+	}
+}
+
+func TestWriteBuffers(t *testing.T) {
+	server, client := newTLSPair(t)
+	if n, err := server.WriteBuffers([][]byte{[]byte("one, "), []byte("two")}); n != 8 || err != nil || !server.SupportsBulk() {
+		t.Error(n, err)
+	}
+	_ = server.Close()
+	if b, err := io.ReadAll(client); string(b) != "one, two" || err != nil {
+		t.Errorf("%q, %v", b, err)
+	}
+	if n, err := server.WriteBuffers([][]byte{{1}}); n != 0 || err == nil {
+		t.Errorf("after Close: %d, %v", n, err)
+	}
+}
+
+// Close says close_notify, by which the peer tells an end from a connection that was cut.
+func TestCloseSendsCloseNotify(t *testing.T) {
+	server, client := newTLSPair(t)
+	_ = server.Close()
+	if b, err := io.ReadAll(client.NetConn()); len(b) == 0 || err != nil {
+		t.Errorf("%d bytes before the end, %v", len(b), err)
+	}
+	if !server.Readable() {
+		t.Error("a closed connection may be used again")
+	}
+}

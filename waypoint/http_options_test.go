@@ -1,0 +1,275 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
+	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// editCluster changes the HTTP/1.1 protocol options of a cluster.
+func (m *testMesh) editClusterHTTP1Options(name string, edit func(*upstreamv3.HttpProtocolOptions, *corev3.Http1ProtocolOptions)) {
+	m.t.Helper()
+	const key = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	m.ads.mu.Lock()
+	var c clusterv3.Cluster
+	err := m.ads.resources[xdsclient.TypeCluster][name].UnmarshalTo(&c)
+	m.ads.mu.Unlock()
+	testutil.NoError(m.t, err)
+	o, h1 := &upstreamv3.HttpProtocolOptions{}, &corev3.Http1ProtocolOptions{}
+	if a := c.GetTypedExtensionProtocolOptions()[key]; a != nil {
+		testutil.NoError(m.t, a.UnmarshalTo(o))
+	}
+	if o.CommonHttpProtocolOptions == nil {
+		o.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
+	}
+	o.UpstreamProtocolOptions = &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_{ExplicitHttpConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig{
+		ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{HttpProtocolOptions: h1}}}
+	edit(o, h1)
+	a, err := anypb.New(o)
+	testutil.NoError(m.t, err)
+	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{key: a}
+	m.ads.set(name, &c)
+}
+
+// rawPod answers each request with the same bytes, and gives the first ten heads that it gets.
+func (m *testMesh) startRawPod(response string) <-chan string {
+	heads := make(chan string, 10)
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		defer func() { _ = c.Close() }()
+		r := bufio.NewReader(c)
+		for {
+			head, err := readRawHeaders(r)
+			if err != nil {
+				return
+			}
+			select {
+			case heads <- head:
+			default:
+			}
+			if _, err := io.WriteString(c, response); err != nil {
+				return
+			}
+		}
+	})
+	m.setEndpoints(httpCluster, podV1+":5000")
+	return heads
+}
+
+// readHead reads a head as it was written.
+func readRawHeaders(r *bufio.Reader) (string, error) {
+	var b strings.Builder
+	for {
+		line, err := r.ReadString('\n')
+		b.WriteString(line)
+		if err != nil || line == "\r\n" {
+			return b.String(), err
+		}
+	}
+}
+
+// With preserve_case a client and a server that know no other names than "X-FOO" and "X-bar" understand each other.
+func TestHeaderCase(t *testing.T) {
+	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
+	testutil.NoError(t, err)
+	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
+		StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}}}
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpProtocolOptions = &corev3.Http1ProtocolOptions{HeaderKeyFormat: keep}
+	}))
+	m.editClusterHTTP1Options(httpCluster, func(_ *upstreamv3.HttpProtocolOptions, o *corev3.Http1ProtocolOptions) { o.HeaderKeyFormat = keep })
+	heads := m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
+	got, err := readRawHeaders(bufio.NewReader(c))
+	testutil.NoError(t, err)
+	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") || !strings.Contains(got, "\r\nserver: ") {
+		t.Errorf("the client gets\n%s", got)
+	}
+	if got := <-heads; !strings.Contains(got, "\r\nX-FOO: 1\r\n") || !strings.Contains(got, "\r\nHOST: a\r\n") || !strings.Contains(got, "\r\nx-request-id: ") {
+		t.Errorf("the endpoint gets\n%s", got)
+	}
+}
+
+// The heads of answers have limits of their own. A change of them holds for the next request.
+func TestResponseHeaderLimits(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startRawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX: " + strings.Repeat("x", 75<<10) + strings.Repeat("\r\ny: ", 90) + "\r\n\r\n")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
+	if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != 200 {
+		t.Errorf("a head of 75 KiB: %d", status)
+	}
+	for _, limit := range []struct {
+		fields uint32
+		want   int
+	}{{50, 502}, {200, 200}} {
+		m.editClusterHTTP1Options(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+			o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
+		})
+		testutil.Eventually(t, fmt.Sprintf("%d with %d fields", limit.want, limit.fields), func() error {
+			if status, _ := doRequest(t, c, "GET", "http://helloworld:5000/hello", ""); status != limit.want {
+				return errNotYet
+			}
+			return nil
+		})
+	}
+}
+
+// A client that does not finish its request in time hears so, and that its connection ends, in the head and in the body.
+func TestSlowRequestGets408(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.RequestHeadersTimeout, h.RequestTimeout = durationpb.New(200*time.Millisecond), durationpb.New(200*time.Millisecond)
+	}))
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	for name, request := range map[string]string{
+		"head":         "GET /hello HTTP/1.1\r\nHost: a\r\nX-Fo",
+		"body":         "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 10\r\n\r\nhalf",
+		"chunked body": "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nhalf\r\n",
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, err := m.newClient("sleep").openTunnel(httpVIP)
+			testutil.NoError(t, err)
+			fmt.Fprint(c, request)
+			r := bufio.NewReader(c)
+			head, err := readRawHeaders(r)
+			if err != nil || !strings.HasPrefix(head, "HTTP/1.1 408 ") || !strings.Contains(head, "\r\nconnection: close\r\n") {
+				t.Fatalf("%v, %s", err, head)
+			}
+			if body, err := io.ReadAll(r); err != nil || !strings.HasPrefix(string(body), "request ") {
+				t.Errorf("the answer goes on with %q, %v", body, err)
+			}
+		})
+	}
+}
+
+// Connections without requests are closed after idle_timeout: a client's, and those to endpoints.
+func TestIdleConnectionsAreClosed(t *testing.T) {
+	t.Parallel()                 // it waits
+	const idle = 6 * time.Second // the endpoint's connection takes up to two, and longer on a busy machine
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
+		h.DrainTimeout = durationpb.New(time.Millisecond)
+	}))
+	m.editClusterHTTP1Options(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
+		o.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(time.Second)
+	})
+	closed := make(chan struct{})
+	signalClosed := sync.OnceFunc(func() { close(closed) }) // a second request that is late gets a connection of its own
+	m.startHBONEPod(podV1, func(c net.Conn) {
+		r := bufio.NewReader(c)
+		for {
+			if _, err := readRawHeaders(r); err != nil {
+				break
+			}
+			_, _ = io.WriteString(c, "HTTP/1.1 204 OK\r\n\r\n") // who has gone needs no answer
+		}
+		_ = c.Close()
+		signalClosed()
+	})
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	r := bufio.NewReader(c)
+	begin := time.Now()
+	for range 2 {
+		fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
+		if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 204 ") {
+			t.Fatal(head, err)
+		}
+	}
+	ended := make(chan error, 1)
+	go func() { _, err := r.ReadByte(); ended <- err }()
+	select {
+	case <-closed:
+	case err := <-ended:
+		t.Errorf("the client's connection ends first: %v", err)
+	case <-time.After(20 * time.Second):
+		t.Error("the connection to the endpoint stays")
+	}
+	select {
+	case err := <-ended:
+		if err != io.EOF || time.Since(begin) < idle {
+			t.Errorf("after %v: %v", time.Since(begin), err)
+		}
+	case <-time.After(20 * time.Second):
+		t.Error("the client's connection stays")
+	}
+}
+
+// A body that comes after its head is copied as it comes, and a copy that nobody reads holds nobody up.
+func TestMirrorStreamsRequestBody(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		for _, v := range h.GetRouteConfig().GetVirtualHosts() {
+			for _, r := range v.GetRoutes() {
+				if a := r.GetRoute(); a != nil {
+					a.RequestMirrorPolicies = []*routev3.RouteAction_RequestMirrorPolicy{{Cluster: "mirror"}}
+				}
+			}
+		}
+	}))
+	copies := make(chan string, 10)
+	m.startPlainPod("10.244.0.9:80", http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/hello/stuck" {
+			<-r.Context().Done()
+			return
+		}
+		b, err := io.ReadAll(r.Body)
+		copies <- fmt.Sprint(r.Host, " ", string(b), " ", err)
+	}))
+	m.ads.set("mirror", &clusterv3.Cluster{Name: "mirror", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
+		LoadAssignment: newLoadAssignment("mirror", "10.244.0.9", 80)})
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep").http1Client(httpVIP)
+
+	body, send := io.Pipe()
+	go func() {
+		for _, part := range []string{"one ", "two ", "three"} {
+			time.Sleep(20 * time.Millisecond)
+			_, _ = io.WriteString(send, part) // fails with the request
+		}
+		_ = send.Close()
+	}()
+	resp, err := c.Post("http://helloworld:5000/hello", "", body)
+	testutil.NoError(t, err)
+	_ = resp.Body.Close()
+	select {
+	case got := <-copies:
+		if got != "helloworld:5000-shadow one two three <nil>" {
+			t.Errorf("the copy is %q", got)
+		}
+	case <-time.After(10 * time.Second):
+		t.Fatal("nothing is copied")
+	}
+	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(patternReader{}, 16<<20))
+	testutil.NoError(t, err)
+	_ = resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		t.Errorf("an upload whose copy is stuck: %s", resp.Status)
+	}
+}

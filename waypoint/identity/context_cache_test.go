@@ -1,0 +1,285 @@
+package identity
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// A context is compiled once for its key, and kept for an hour after its last use. An error is not kept.
+func TestContextCacheRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &ContextCache{Store: NewStore(StoreOptions{})}
+		client := func(key string) *ClientContext { return testutil.Must(c.Client(key, parseUpstreamContext(t, `{}`))) }
+		_, err := c.Client("used", parseUpstreamContext(t, `{"auto_sni_san_validation": true}`))
+		wantError(t, err, "requires a validation context")
+		used, idle := client("used"), client("idle")
+		if used == nil || used == idle {
+			t.Fatal("two keys have not two contexts")
+		}
+		time.Sleep(time.Hour)
+		client("new") // old ones go when a new one comes
+		if client("used") != used {
+			t.Error("a context went within its hour")
+		}
+		time.Sleep(time.Second)
+		client("newer")
+		if client("used") != used || client("idle") == idle {
+			t.Error("after an hour only the context in use should be left")
+		}
+
+		hbone := parseDownstreamContext(t, `{`+hboneCommonContextJSON+`, "require_client_certificate": true}`)
+		if first, again := testutil.Must(c.Server("used", hbone)), testutil.Must(c.Server("used", hbone)); first == nil || first != again {
+			t.Error("a server's context is not kept")
+		}
+	})
+}
+
+// A handshake waits five seconds for secrets that come after their configuration, and no longer than until they do.
+func TestWaitForSecrets(t *testing.T) {
+	const before, never = 0, time.Hour
+	for name, c := range map[string]struct {
+		certificate, roots, waits time.Duration
+		err                       string
+	}{
+		"both are there":       {before, before, 0, ""},
+		"one after the other":  {time.Second, 3 * time.Second, 3 * time.Second, ""},
+		"both at once":         {time.Second, time.Second, time.Second, ""},
+		"the roots never come": {4 * time.Second, never, 5 * time.Second, `secret "ROOTCA" is not ready`},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				ca, s := newTestCA(t, "mesh", nil), NewStore(StoreOptions{})
+				server := newHBONEServerContext(t, s)
+				chain, key := ca.issue(t, leafSpec{uris: []string{waypointID}})
+				defer time.AfterFunc(c.certificate, func() { testutil.Must(0, s.SetWorkloadCertificate(chain, key)) }).Stop()
+				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetAnchors(ca.pem)) }).Stop()
+				synctest.Wait()
+				start := time.Now()
+				wantError(t, (&ContextCache{Store: s}).WaitForSecrets(server), c.err)
+				if d := time.Since(start); d != c.waits {
+					t.Errorf("waited %v, want %v", d, c.waits)
+				}
+				if len(s.subscribers) > 0 {
+					t.Error("it still listens to the store")
+				}
+			})
+		})
+	}
+}
+
+// What contexts without tls_params come to: Envoy's versions, no resumption, and records of full size.
+func TestContextDefaults(t *testing.T) {
+	s := NewStore(StoreOptions{})
+	server := testutil.Must(s.ServerTLS(parseDownstreamContext(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
+		"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": ["h2"]}, "require_client_certificate": true}`)))
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
+	for most, cfg := range map[uint16]*tls.Config{tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnectionOptions{})} {
+		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled || !cfg.DynamicRecordSizingDisabled {
+			t.Errorf("up to %s: %+v", tls.VersionName(most), cfg)
+		}
+	}
+	for _, name := range []string{WorkloadCertificate, TrustBundle} {
+		if !listedStatus(s, name).Warming {
+			t.Errorf("%s is not listed as awaited", name)
+		}
+	}
+}
+
+const fipsParamsJSON = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
+
+// FIPS_202205 offers the four suites of AES-GCM with ECDHE, or those of them that are listed.
+func TestCompliancePolicyCipherSuites(t *testing.T) {
+	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+fipsParamsJSON+`}}`))).Config(ConnectionOptions{})
+	want := []uint16{
+		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
+		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
+	}
+	if !slices.Equal(cfg.CipherSuites, want) {
+		t.Errorf("%x, want %x", cfg.CipherSuites, want)
+	}
+}
+
+// What a client makes of a finished handshake.
+func TestClientContextVerifiesServer(t *testing.T) {
+	ca := newTestCA(t, "web", nil)
+	s := NewStore(StoreOptions{})
+	shown := ca.issueChain(t, leafSpec{dns: []string{"a.example"}})
+	trusted := `"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}}`
+	otherName := `"validation_context": {"trusted_ca": {"inline_string": ` + quoteJSON(ca.pem) + `}, "match_subject_alt_names": [{"exact": "b.example"}]}`
+	pinned := fmt.Sprintf(`"validation_context": {"verify_certificate_hash": ["%x"]}`, sha256.Sum256(shown[0].Raw))
+	const bySNI = `, "auto_sni_san_validation": true`
+	for name, c := range map[string]struct {
+		common, rest string
+		o            ConnectionOptions
+		none         bool // the server shows no certificate
+		err          string
+	}{
+		"by its root":                        {common: trusted},
+		"by its hash":                        {common: pinned},
+		"by another hash":                    {common: `"validation_context": {"verify_certificate_hash": ["` + strings.Repeat("0", 64) + `"]}`, err: "pinned certificate"},
+		"by another key":                     {common: `"validation_context": {"verify_certificate_spki": ["` + strings.Repeat("A", 43) + `="]}`, err: "pinned certificate"},
+		"without a certificate":              {common: trusted, none: true, err: "certificate of peer rejected (no certificate): the server sent none"},
+		"an empty context demands nothing":   {common: `"validation_context": {}`, none: true},
+		"a suite against the policy":         {common: fipsParamsJSON, err: "TLS_CHACHA20_POLY1305_SHA256 is not allowed"},
+		"the SNI is not verified unasked":    {common: trusted, rest: `, "sni": "b.example"`},
+		"no SNI to verify":                   {common: trusted, rest: bySNI},
+		"no SNI, so the matchers count":      {common: otherName, rest: bySNI, err: `none of ["a.example"] matches [exact "b.example"]`},
+		"the SNI replaces the matchers":      {common: otherName, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}},
+		"the host is not the SNI unasked":    {common: trusted, rest: `, "sni": "a.example"` + bySNI, o: ConnectionOptions{HostName: "b.example"}},
+		"one of several hosts":               {common: trusted, o: ConnectionOptions{VerifyHosts: []string{"b.example", "a.example"}}},
+		"a hash does not vouch for the SNI":  {common: pinned, rest: bySNI, o: ConnectionOptions{SNI: "a.example"}, err: "without trusted_ca"},
+		"a hash does not vouch for the host": {common: pinned, o: ConnectionOptions{VerifyHosts: []string{"a.example"}}, err: "without trusted_ca"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {`+c.common+`}`+c.rest+`}`)))
+			cs := tls.ConnectionState{CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256, PeerCertificates: shown}
+			if c.none {
+				cs.PeerCertificates = nil
+			}
+			wantError(t, client.Config(c.o).VerifyConnection(cs), c.err)
+		})
+	}
+}
+
+// What the HBONE port makes of a finished handshake, where its context has no matchers and a second protocol.
+func TestServerContextVerifiesClient(t *testing.T) {
+	ca := newTestCA(t, "mesh", nil)
+	compile := func(s *Store, alpn string) (*ServerContext, error) {
+		return s.ServerTLS(parseDownstreamContext(t, `{"common_tls_context": {`+fipsParamsJSON+`, "tls_certificate_sds_secret_configs": [{"name": "default"}],
+			"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": [`+alpn+`]}, "require_client_certificate": true}`))
+	}
+	s := newWorkloadStore(t, ca, waypointID)
+	_, err := compile(s, `"http/1.1"`)
+	wantError(t, err, `alpn_protocols: must contain "h2"`)
+	server := testutil.Must(compile(s, `"http/1.1", "h2"`))
+	good := tls.ConnectionState{
+		CipherSuite: tls.TLS_AES_128_GCM_SHA256, NegotiatedProtocol: "h2", PeerCertificates: ca.issueChain(t, leafSpec{uris: []string{clientID}}),
+	}
+	for want, change := range map[string]func(*tls.ConnectionState){
+		"":                                     func(*tls.ConnectionState) {},
+		"not allowed by the compliance policy": func(cs *tls.ConnectionState) { cs.CipherSuite = tls.TLS_CHACHA20_POLY1305_SHA256 },
+		`negotiated ALPN "http/1.1"`:           func(cs *tls.ConnectionState) { cs.NegotiatedProtocol = "http/1.1" },
+		"the client sent none":                 func(cs *tls.ConnectionState) { cs.PeerCertificates = nil },
+		"this one has []":                      func(cs *tls.ConnectionState) { cs.PeerCertificates = ca.issueChain(t, leafSpec{dns: []string{"a"}}) },
+		"certificate of https://a.example rejected (identity)": func(cs *tls.ConnectionState) {
+			cs.PeerCertificates = ca.issueChain(t, leafSpec{uris: []string{"https://a.example"}})
+		},
+	} {
+		cs := good
+		change(&cs)
+		wantError(t, server.Config().VerifyConnection(cs), want)
+	}
+	// Without roots a client is turned away at its hello, and would be at the end too.
+	waiting := testutil.Must(compile(NewStore(StoreOptions{}), `"h2"`)).Config()
+	_, err = waiting.GetConfigForClient(&tls.ClientHelloInfo{SupportedProtos: []string{"h2"}})
+	wantError(t, err, `secret "ROOTCA" is not ready`)
+	wantError(t, waiting.VerifyConnection(good), `secret "ROOTCA" is not ready`)
+}
+
+// A client shows the first certificate whose key the server can verify, whichever CAs the server lists; or none, if it has none.
+func TestClientCertificateSelection(t *testing.T) {
+	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
+	s := NewStore(StoreOptions{})
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
+	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
+		return client.Config(ConnectionOptions{}).GetClientCertificate(
+			&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject}})
+	}
+	_, err := shown(tls.ECDSAWithP256AndSHA256)
+	wantError(t, err, `secret "a" is not ready`)
+
+	chain, key := a.issue(t, leafSpec{})
+	wantError(t, s.SetXDSSecret("a", "1", newCertificateSecret("a", chain, key)), "")
+	p384 := testutil.Must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	chain, _ = b.issue(t, leafSpec{key: p384.Public()})
+	key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testutil.Must(x509.MarshalPKCS8PrivateKey(p384))})
+	wantError(t, s.SetXDSSecret("b", "1", newCertificateSecret("b", chain, key)), "")
+	for want, schemes := range map[string][]tls.SignatureScheme{
+		"a": {tls.ECDSAWithP256AndSHA256, tls.ECDSAWithP384AndSHA384}, "b": {tls.ECDSAWithP384AndSHA384},
+	} {
+		if got := testutil.Must(shown(schemes...)).Leaf.Issuer.CommonName; got != want {
+			t.Errorf("%v: the certificate of %s, want that of %s", schemes, got, want)
+		}
+	}
+
+	without := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{}`)))
+	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert}
+	srv, cli, _, err := runHandshake(t, server, without.Config(ConnectionOptions{}))
+	wantError(t, err, "")
+	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 || without.Peer(&cs).LocalURISAN != "" {
+		t.Error("a client without a certificate has shown one")
+	}
+}
+
+// A secret is merged with the context that names it, once for each version, and the context stays as it was.
+func TestValidationContextMergesSecret(t *testing.T) {
+	ca := newTestCA(t, "web", nil)
+	s := NewStore(StoreOptions{})
+	client := testutil.Must(s.ClientTLS(parseUpstreamContext(t, `{"common_tls_context": {"combined_validation_context": {
+		"default_validation_context": {"match_subject_alt_names": [{"exact": "context"}], "crl": {"inline_string": `+quoteJSON(ca.issueCRL(t))+`}},
+		"validation_context_sds_secret_config": {"name": "roots"}}}}`)))
+	for _, name := range []string{"first", "second"} {
+		wantError(t, s.SetXDSSecret("roots", name, parseSecretJSON(t, `{"validation_context": {"trusted_ca": {"inline_string": `+quoteJSON(ca.pem)+`},
+			"match_subject_alt_names": [{"exact": "`+name+`"}]}}`)), "")
+		v := testutil.Must(client.validation.load())
+		if got, want := v.formatSANMatchers(), `[exact "context", exact "`+name+`"]`; got != want || len(v.crls) != 1 {
+			t.Errorf("%s with %d revocation lists, want %s with one", got, len(v.crls), want)
+		}
+		if testutil.Must(client.validation.load()) != v {
+			t.Error("merged again for the same version: the chains that were proven are forgotten")
+		}
+	}
+}
+
+// All fields that are refused are named, in the same order each time.
+func TestErrorListsAllUnsupportedFields(t *testing.T) {
+	m := parseUpstreamContext(t, `{"common_tls_context": {"custom_handshaker": {"name": "x"}, "tls_certificate_provider_instance": {}, "tls_certificates": [{}, {}]}}`)
+	unknown := []byte{0xc0, 0x3e, 0x01}
+	m.GetCommonTlsContext().GetTlsCertificates()[1].ProtoReflect().SetUnknown(unknown)
+	m.ProtoReflect().SetUnknown(unknown)
+	_, err := NewStore(StoreOptions{}).ClientTLS(m)
+	var paths []string
+	for line := range strings.Lines(fmt.Sprint(err)) {
+		path, _, _ := strings.Cut(line, ": ")
+		paths = append(paths, strings.TrimPrefix(path, "common_tls_context."))
+	}
+	want := []string{"(unknown fields)", "custom_handshaker", "tls_certificate_provider_instance", "tls_certificates[1].(unknown fields)"}
+	if !slices.Equal(paths, want) {
+		t.Errorf("%v\nwant errors of the fields %q", err, want)
+	}
+}
+
+// Who a peer is: its first SPIFFE name, else its first URI.
+func TestPeerIdentity(t *testing.T) {
+	ca := newTestCA(t, "mesh", nil)
+	for want, uris := range map[string][]string{
+		"": nil, "https://a": {"https://a"}, "https://b": {"https://b", "https://c"}, clientID: {"https://a", clientID, waypointID},
+	} {
+		p := peerFromState(&tls.ConnectionState{PeerCertificates: ca.issueChain(t, leafSpec{uris: uris})}, nil)
+		if p.URISAN != want || !slices.Equal(p.URISANs, uris) {
+			t.Errorf("%q: %+v, want %q", uris, p, want)
+		}
+	}
+	if p := peerFromState(&tls.ConnectionState{}, &tls.Certificate{}); p.URISAN != "" || p.LocalURISAN != "" {
+		t.Errorf("without certificates: %+v", p)
+	}
+	// Names count only if they are those that crypto/x509 has read.
+	c := ca.issueChain(t, leafSpec{uris: []string{clientID}})[0]
+	c.URIs[0].Host = "other.local"
+	if got := certIdentity(c); got != "" {
+		t.Errorf("names that disagree come to %q", got)
+	}
+}

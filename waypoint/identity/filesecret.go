@@ -1,0 +1,107 @@
+package identity
+
+import (
+	"bytes"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+const (
+	fileCertPrefix  = "file-cert:"
+	fileRootPrefix  = "file-root:"
+	systemRootsName = "file-root:system"
+)
+
+func isFileSecret(name string) bool {
+	return strings.HasPrefix(name, fileCertPrefix) || strings.HasPrefix(name, fileRootPrefix)
+}
+
+// systemBundles are the places of the operating system's CA bundle, as Istio's agent looks for them.
+var systemBundlePaths = []string{
+	"/etc/ssl/certs/ca-certificates.crt", // Debian, Ubuntu, Alpine, distroless
+	"/etc/pki/tls/certs/ca-bundle.crt",   // Fedora, RHEL
+	"/etc/ssl/ca-bundle.pem",             // OpenSUSE
+	"/etc/pki/tls/cacert.pem",
+	"/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+	"/etc/ssl/cert.pem", // Alpine, BSD
+}
+
+// startFile loads a file secret and watches its files. A failure keeps the last good version, or keeps
+// the name not ready when there was none; either way the next change of the files tries again.
+func (s *Store) watchFileSecret(e *secretEntry) {
+	paths, err := fileSecretPaths(e.name)
+	if err != nil {
+		e.notReadyErr.Store(&err)
+		return
+	}
+	for i, p := range paths {
+		paths[i] = resolvePath(s.rootDir, p)
+	}
+	load := func() {
+		if err := s.loadFileSecret(e, paths); err != nil {
+			if e.current.Load() == nil {
+				e.notReadyErr.Store(&err)
+			}
+			s.log.Warn("failed to read a secret from its files", "secret", e.name, "error", err,
+				"kept", e.current.Load() != nil)
+		}
+	}
+	load()
+	s.watcher.watch(paths, load)
+}
+
+// filePaths splits a file secret's name: "file-cert:<cert>~<key>" or "file-root:<ca>".
+func fileSecretPaths(name string) ([]string, error) {
+	if name == systemRootsName {
+		return systemBundlePaths, nil
+	}
+	if ca, ok := strings.CutPrefix(name, fileRootPrefix); ok {
+		if ca == "" {
+			return nil, errors.New("invalid secret name: expected file-root:<ca>")
+		}
+		return []string{ca}, nil
+	}
+	cert, key, ok := strings.Cut(strings.TrimPrefix(name, fileCertPrefix), "~")
+	if !ok || cert == "" || key == "" {
+		return nil, errors.New("invalid secret name: expected file-cert:<certificate>~<key>")
+	}
+	return []string{cert, key}, nil
+}
+
+func (s *Store) loadFileSecret(e *secretEntry, paths []string) error {
+	if e.name == systemRootsName {
+		for _, p := range paths {
+			if pem, err := readSecretFile(s.rootDir, p); err == nil {
+				return s.setSecret(e.name, contentVersion(pem), newAnchorSecret(e.name, dropUnparsableCerts(pem), nil))
+			}
+		}
+		return fmt.Errorf("no system CA bundle found in %s; add one to the image", strings.Join(paths, ", "))
+	}
+	certs, err := readSecretFile(s.rootDir, paths[0])
+	if err != nil {
+		return err
+	}
+	if len(paths) == 1 {
+		return s.setSecret(e.name, contentVersion(certs), newAnchorSecret(e.name, certs, nil))
+	}
+	key, err := readSecretFile(s.rootDir, paths[1])
+	if err != nil {
+		return err
+	}
+	return s.setSecret(e.name, contentVersion(certs), newCertificateSecret(e.name, certs, key))
+}
+
+// parsablePEM drops from an operating system's bundle the certificates that crypto/x509 refuses (a few
+// old roots have negative serial numbers); one odd root must not disable all others.
+func dropUnparsableCerts(data []byte) []byte {
+	var out bytes.Buffer
+	for _, block := range decodePEMBlocks(data, "CERTIFICATE") {
+		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
+			out.Write(pem.EncodeToMemory(block))
+		}
+	}
+	return out.Bytes()
+}

@@ -1,0 +1,215 @@
+package identity
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+func newSDSResponse(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryResponse {
+	return &discoveryv3.DiscoveryResponse{VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Must(anypb.New(sec))}}
+}
+
+// fickleAgent is an SDS server that ends the streams for the certificate with one code after the other; with OK it sends the certificate first.
+// All other streams it leaves waiting.
+type flakySDSServer struct {
+	secretv3.UnimplementedSecretDiscoveryServiceServer
+	certificate *tlsv3.Secret
+	endCodes    []codes.Code
+
+	mu           sync.Mutex
+	requestTimes []time.Time
+}
+
+func (a *flakySDSServer) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
+	request, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	n := len(a.endCodes)
+	if slices.Contains(request.GetResourceNames(), WorkloadCertificate) {
+		a.mu.Lock()
+		n, a.requestTimes = len(a.requestTimes), append(a.requestTimes, time.Now())
+		a.mu.Unlock()
+	}
+	switch {
+	case n >= len(a.endCodes):
+		<-stream.Context().Done()
+		return stream.Context().Err()
+	case a.endCodes[n] == codes.OK:
+		return stream.Send(newSDSResponse("1", a.certificate))
+	}
+	return status.Error(a.endCodes[n], "no")
+}
+
+// An SDS server is asked again within two seconds, and sooner after it has sent a secret. The log has each failure, but not the source's own end.
+func TestSDSReconnectDelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const unregistered = "retrying…check that the workload is registered"
+		steps := []struct {
+			end   codes.Code
+			pause delayRange
+			log   string
+		}{
+			{codes.PermissionDenied, backoffRange(0.5), unregistered},
+			{codes.InvalidArgument, backoffRange(1), unregistered},
+			{codes.Internal, backoffRange(2), `Internal desc = no"`},
+			{codes.Internal, backoffRange(2), `Internal desc = no"`},
+			{codes.OK, backoffRange(0.5), "error=EOF"},
+			{codes.Internal, backoffRange(1), `Internal desc = no"`},
+		}
+		chain, key := newTestCA(t, "mesh", nil).issue(t, leafSpec{})
+		a := &flakySDSServer{certificate: newCertificateSecret(WorkloadCertificate, chain, key)}
+		var logged []string
+		for _, s := range steps {
+			a.endCodes, logged = append(a.endCodes, s.end), append(logged, s.log)
+		}
+		ln, options := newInMemoryListener()
+		server := grpc.NewServer()
+		secretv3.RegisterSecretDiscoveryServiceServer(server, a)
+		go func() { _ = server.Serve(ln) }() // ends with Stop
+		defer server.Stop()
+
+		var log logBuffer
+		store := NewStore(StoreOptions{})
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Minute, cancel)
+		wantError(t, (&sdsSource{socket: "/%zz", dialOptions: options}).Run(ctx, store), "invalid URL escape")
+		wantError(t, (&sdsSource{socket: "/socket", log: log.logger(), dialOptions: options}).Run(ctx, store), "context canceled")
+		wantError(t, store.SecretError(WorkloadCertificate), "")
+		log.wantLines(t, logged...)
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if len(a.requestTimes) != len(steps)+1 {
+			t.Fatalf("%d streams, want %d", len(a.requestTimes), len(steps)+1)
+		}
+		for i, s := range steps {
+			if pause := a.requestTimes[i+1].Sub(a.requestTimes[i]); !s.pause.contains(pause) {
+				t.Errorf("pause %d is %v, want %v to %v", i, pause, s.pause.shortest, s.pause.longest)
+			}
+		}
+	})
+}
+
+// scriptedStream is a client of SDS and its one stream, which gives its answers and then an error.
+type scriptedStream struct {
+	secretv3.SecretDiscoveryServiceClient
+	grpc.ClientStream
+	closed    bool // there is no stream
+	maxSends  int  // how many requests it takes
+	responses []*discoveryv3.DiscoveryResponse
+	sent      []string
+}
+
+func (s *scriptedStream) StreamSecrets(context.Context, ...grpc.CallOption) (secretv3.SecretDiscoveryService_StreamSecretsClient, error) {
+	if s.closed {
+		return nil, errors.New("no connection")
+	}
+	return s, nil
+}
+
+func (s *scriptedStream) Send(r *discoveryv3.DiscoveryRequest) error {
+	if len(s.sent) == s.maxSends {
+		return io.EOF
+	}
+	detail := r.GetErrorDetail()
+	s.sent = append(s.sent, fmt.Sprintf("%s/%s/%v/%s", r.GetVersionInfo(), r.GetResponseNonce(), codes.Code(detail.GetCode()), detail.GetMessage()))
+	return nil
+}
+
+func (s *scriptedStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
+	if s.closed {
+		return nil, errors.New("read after its end")
+	}
+	if len(s.responses) == 0 {
+		s.closed = true
+		return nil, errors.New("the server has gone")
+	}
+	response := s.responses[0]
+	s.responses = s.responses[1:]
+	return response, nil
+}
+
+// A good secret is confirmed with its version; a bad one is refused with the reason and the last good version.
+func TestSDSAckAndNack(t *testing.T) {
+	type answers = []*discoveryv3.DiscoveryResponse
+	good, bad := newSDSResponse("1", &tlsv3.Secret{Name: "a"}), newSDSResponse("2", &tlsv3.Secret{Name: "b"})
+	const subscribe, ack, nack, gone = "//OK/", "1/n1/OK/", `/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
+	for name, c := range map[string]struct {
+		stream scriptedStream
+		sent   []string // version/nonce/code/reason
+		got    bool
+		err    string
+	}{
+		"no stream":                       {scriptedStream{closed: true}, nil, false, "no connection"},
+		"it ends before the request":      {scriptedStream{}, nil, false, gone},
+		"it ends without an answer":       {scriptedStream{maxSends: 9}, []string{subscribe}, false, gone},
+		"a bad secret":                    {scriptedStream{maxSends: 9, responses: answers{bad}}, []string{subscribe, nack}, false, gone},
+		"a good one, then a bad one":      {scriptedStream{maxSends: 9, responses: answers{good, bad}}, []string{subscribe, ack, "1" + nack}, true, gone},
+		"it ends before the confirmation": {scriptedStream{maxSends: 1, responses: answers{good}}, []string{subscribe}, true, gone},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var log logBuffer
+			got, err := (&sdsSource{log: log.logger()}).streamSecret(t.Context(), &c.stream, "a", func(*tlsv3.Secret) error { return nil })
+			wantError(t, err, c.err)
+			if got != c.got || !slices.Equal(c.stream.sent, c.sent) {
+				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sent, c.got, c.sent)
+			}
+			if logged, refused := strings.Contains(log.String(), "failed to apply"), strings.Contains(fmt.Sprint(c.sent), nack); logged != refused {
+				t.Errorf("the log has %q", log.String())
+			}
+		})
+	}
+}
+
+// WORKLOAD_IDENTITY_SOCKET_TIMEOUT: the socket is looked for ten times a second, and then the CA is asked. The search leaves no file behind.
+func TestSDSSocketTimeout(t *testing.T) {
+	for _, c := range []struct {
+		appearsAfter, waits time.Duration
+		source              string
+	}{
+		{250 * time.Millisecond, 300 * time.Millisecond, "SDS server at "},
+		{time.Hour, time.Second, "CA "},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			root := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
+			defer removeFile(t, root)
+			dir := filepath.Join(root, sdsSocketDir)
+			wantError(t, os.MkdirAll(dir, 0o700), "")
+			listening := make(chan net.Listener, 1)
+			server := time.AfterFunc(c.appearsAfter, func() { listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket))) })
+			start := time.Now()
+			got := testutil.Must(NewSource(SourceConfig{Root: root, SDSTimeout: time.Second,
+				CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}})).String()
+			if d := time.Since(start); d != c.waits || !strings.HasPrefix(got, c.source) {
+				t.Errorf("%q after %v, want %q after %v", got, d, c.source, c.waits)
+			}
+			if !server.Stop() {
+				wantError(t, (<-listening).Close(), "")
+			}
+			if left := testutil.Must(os.ReadDir(dir)); len(left) > 0 {
+				t.Errorf("left behind: %v", left)
+			}
+		})
+	}
+}

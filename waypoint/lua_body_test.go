@@ -1,0 +1,54 @@
+package waypoint_test
+
+import (
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// A script that requires a body sees the request once, so pushes do not fail it.
+func TestBufferingLuaScriptSurvivesPush(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	arrived, pushed := make(chan bool), make(chan bool)
+	m.drainTime = time.Nanosecond
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		arrived <- true
+		select {
+		case <-pushed:
+		case <-r.Context().Done():
+		}
+	})))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{
+			InlineString: `function envoy_on_request(h) if not h:body() then h:respond({[":status"] = "401"}, "no signature") end end`}}
+		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "signed", &luav3.Lua{DefaultSourceCode: script})}, h.HttpFilters...)
+	}))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	post := func(path string) <-chan int {
+		status, c := make(chan int, 1), m.newClient("sleep").http1Client(httpVIP)
+		go func() {
+			defer close(status)
+			if resp, err := c.Post("http://helloworld"+path, "text/plain", strings.NewReader("signed")); err == nil {
+				_ = resp.Body.Close()
+				status <- resp.StatusCode
+			}
+		}()
+		<-arrived
+		return status
+	}
+	allowed := post("/hello/allowed")
+	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/other")) })
+	m.server.Recheck()
+	close(pushed)
+	if status := <-allowed; status != http.StatusOK {
+		t.Errorf("a push that has nothing against it ends a request with %d", status)
+	}
+}

@@ -1,0 +1,76 @@
+package waypoint_test
+
+import (
+	"io"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// A script that is suspended between two chunks of a body resumes after pushes,
+// including one that replaces it. The next request runs the new script.
+func TestStreamingLuaScriptSurvivesPush(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	arrived := make(chan bool)
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first := make([]byte, 2)
+		_, _ = io.ReadFull(r.Body, first) // what is missing shows in the answer
+		arrived <- true
+		rest, _ := io.ReadAll(r.Body)
+		_, _ = w.Write(append(first, rest...))
+	})))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	// The script numbers the pieces, and changes their text with a function of the library string.
+	use := func(change string) {
+		m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			script := &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: `function envoy_on_request(h)
+				local n = 0
+				for c in h:bodyChunks() do
+					if c:length() > 0 then n = n + 1; c:setBytes(n .. c:getBytes(0, c:length()):` + change + `()) end
+				end
+			end`}}
+			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f.GetName() == "pieces" })
+			h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "pieces", &luav3.Lua{DefaultSourceCode: script})}, h.HttpFilters...)
+		}))
+	}
+	use("upper")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	// post returns when the first piece is with the endpoint.
+	post := func(path, first string) (rest *io.PipeWriter, response <-chan string) {
+		r, w := io.Pipe()
+		t.Cleanup(func() { _ = w.Close() })
+		got, c := make(chan string, 1), m.newClient("sleep").http1Client(httpVIP)
+		go func() {
+			defer close(got)
+			if resp, err := c.Post("http://helloworld"+path, "text/plain", r); err == nil {
+				body, _ := io.ReadAll(resp.Body)
+				_ = resp.Body.Close()
+				got <- string(body)
+			}
+		}()
+		_, _ = io.WriteString(w, first)
+		<-arrived
+		return w, got
+	}
+	finish := func(w *io.PipeWriter, response <-chan string, last, want string) {
+		t.Helper()
+		_, _ = io.WriteString(w, last)
+		_ = w.Close()
+		if got := <-response; got != want {
+			t.Errorf("the endpoint has got %q, want %q", got, want)
+		}
+	}
+	old, oldResponse := post("/hello/old", "a")
+	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/one")) })
+	m.pushAndWait(t, func() { use("lower") })
+	fresh, freshResponse := post("/hello/new", "C")
+	finish(old, oldResponse, "b", "1A2B")
+	finish(fresh, freshResponse, "D", "1c2d")
+}

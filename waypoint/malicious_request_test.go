@@ -1,0 +1,173 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// A route is picked by the path that policy has judged, also where the question whether an upgrade is allowed is asked before
+// the filters: "/ws/../hello" is not below "/ws".
+func TestUpgradeRouteUsesNormalizedPath(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.UpgradeConfigs = nil
+		vh := h.GetRouteConfig().GetVirtualHosts()[0]
+		ws := proto.Clone(vh.GetRoutes()[0]).(*routev3.Route)
+		ws.Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Prefix{Prefix: "/ws"}}
+		ws.GetRoute().UpgradeConfigs = []*routev3.RouteAction_UpgradeConfig{{UpgradeType: "websocket", Enabled: wrapperspb.Bool(true)}}
+		vh.Routes = append([]*routev3.Route{ws}, vh.GetRoutes()...)
+	}))
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	fmt.Fprint(conn, "GET /ws/../hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	testutil.NoError(t, err)
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusForbidden {
+		t.Errorf("%d: the route of /ws allowed an upgrade of /hello", resp.StatusCode)
+	}
+}
+
+// h2Inside makes HTTP/2 requests inside a tunnel that no ordinary client would send.
+func (c *hboneClient) dialInnerHTTP2(t *testing.T, authority string) *h2.Conn {
+	t.Helper()
+	raw, err := c.openTunnel(authority)
+	testutil.NoError(t, err)
+	conn := h2.NewClient(raw, h2.Options{})
+	go func() { _ = conn.Serve() }()
+	t.Cleanup(func() { conn.Close(nil) })
+	return conn
+}
+
+// A head that cannot be written to the endpoint must be answered, not waited for: the endpoint has nothing to answer.
+func TestUnforwardableRequestGetsError(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.setEndpoints("inbound-vip|6000|http|helloworld.default.svc.cluster.local", podV1+":6000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+
+	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
+		s, err := c.dialInnerHTTP2(t, httpVIP).Open()
+		testutil.NoError(t, err)
+		testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff"}, true))
+		wantErrorOrReset(t, s)
+	})
+	t.Run("an upgrade to an HTTP/2 endpoint without extended CONNECT", func(t *testing.T) {
+		conn, err := c.openTunnel(grpcVIP)
+		testutil.NoError(t, err)
+		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
+		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
+		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		testutil.NoError(t, err)
+		defer func() { _ = resp.Body.Close() }()
+		if resp.StatusCode < 400 {
+			t.Errorf("%d", resp.StatusCode)
+		}
+	})
+}
+
+func wantErrorOrReset(t *testing.T, s *h2.Stream) {
+	t.Helper()
+	timer := time.AfterFunc(3*time.Second, func() { s.Reset(message.Cancel) })
+	defer timer.Stop()
+	var h message.Head
+	_, err := s.ReadHead(&h)
+	var r *message.ResetError
+	if errors.As(err, &r) && r.Remote {
+		return
+	}
+	testutil.NoError(t, err)
+	if h.Status < 400 {
+		t.Errorf("status %d", h.Status)
+	}
+}
+
+// An empty line before a request does not make it another protocol: HTTP servers skip it, so HTTP policy and routes must see it.
+func TestLeadingEmptyLineUsesHTTPChain(t *testing.T) {
+	m := newSampleMesh(t)
+	m.startHelloPods()
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints("inbound-vip|7000|http|helloworld.default.svc.cluster.local", podV1+":7000")
+	m.setEndpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1+":7000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(sniffedVIP)
+	testutil.NoError(t, err)
+	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
+	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	testutil.NoError(t, err)
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusForbidden || resp.Header.Get("Server") != "istio-envoy" {
+		t.Errorf("%d, %q: not the HTTP chain", resp.StatusCode, resp.Header.Get("Server"))
+	}
+}
+
+// A head that takes longer than request_headers_timeout gets 408 and ends the connection; the time between two requests does not count.
+func TestRequestHeadersTimeout(t *testing.T) {
+	t.Parallel()
+	const timeout = time.Second // a whole head is there in less, however busy the machine is
+	m := newSampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.RequestHeadersTimeout = durationpb.New(timeout)
+	}))
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	conn, err := m.newClient("sleep").openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	r := bufio.NewReader(conn)
+	for range 2 {
+		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
+		resp, err := http.ReadResponse(r, nil)
+		testutil.NoError(t, err)
+		_, err = io.Copy(io.Discard, resp.Body)
+		_ = resp.Body.Close()
+		testutil.NoError(t, err)
+		time.Sleep(timeout + timeout/5)
+	}
+	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nX: ")
+	type result struct {
+		resp *http.Response
+		err  error
+	}
+	ended := make(chan result, 1)
+	go func() {
+		resp, err := http.ReadResponse(r, nil)
+		if err == nil {
+			_, err = io.Copy(io.Discard, resp.Body)
+			_ = resp.Body.Close()
+		}
+		ended <- result{resp, err}
+	}()
+	deadline := time.After(30 * time.Second)
+	for {
+		select {
+		case a := <-ended:
+			testutil.NoError(t, a.err)
+			if a.resp.StatusCode != http.StatusRequestTimeout || !a.resp.Close {
+				t.Errorf("%d, close %v, want 408 and the connection's end", a.resp.StatusCode, a.resp.Close)
+			}
+			return
+		case <-time.After(timeout / 10):
+			fmt.Fprint(conn, "a") // there is always a little more
+		case <-deadline:
+			t.Fatal("it goes on for ever")
+		}
+	}
+}

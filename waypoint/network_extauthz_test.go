@@ -1,0 +1,103 @@
+package waypoint_test
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	networkauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
+	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	"google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
+)
+
+// authorizer is an authorization service.
+type fakeAuthorizer struct {
+	authv3.UnimplementedAuthorizationServer
+	shouldDeny atomic.Bool
+	checkCount atomic.Int64
+}
+
+func (a *fakeAuthorizer) Check(context.Context, *authv3.CheckRequest) (*authv3.CheckResponse, error) {
+	a.checkCount.Add(1)
+	code := codes.OK
+	if a.shouldDeny.Load() {
+		code = codes.PermissionDenied
+	}
+	return &authv3.CheckResponse{Status: &status.Status{Code: int32(code)}}, nil //nolint:gosec // of a few codes
+}
+
+// An authorization service that a push puts in front of HTTP, or of the CONNECT, is asked about kept tunnels before their next request. It is asked
+// once, however many pushes follow.
+func TestNewExtAuthzChecksOpenTunnels(t *testing.T) {
+	for name, listener := range map[string]string{"in front of HTTP": "main_internal", "in front of the CONNECT": "connect_terminate"} {
+		for _, denies := range []bool{false, true} {
+			t.Run(name+map[bool]string{true: ", denied"}[denies], func(t *testing.T) {
+				m := newSampleMesh(t, withoutPolicy)
+				m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+				m.setEndpoints(httpCluster, podV1+":5000")
+				l, err := net.Listen("tcp", "127.0.0.1:0")
+				testutil.NoError(t, err)
+				a, server := &fakeAuthorizer{}, grpc.NewServer()
+				a.shouldDeny.Store(denies)
+				authv3.RegisterAuthorizationServer(server, a)
+				go func() { _ = server.Serve(l) }()
+				t.Cleanup(server.Stop)
+				m.mapAddress("10.244.0.77:9000", l.Addr().String())
+				m.ads.set("authorizer", &clusterv3.Cluster{Name: "authorizer", LoadAssignment: newLoadAssignment("authorizer", "10.244.0.77", 9000),
+					Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}}) //nolint:staticcheck // the short form
+				m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+				var tunnels atomic.Int64
+				c := m.newClient("sleep")
+				h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+					tunnels.Add(1)
+					return c.openTunnel(httpVIP)
+				}}}
+				get := func() int {
+					resp, err := h.Get("http://helloworld/hello")
+					if err != nil {
+						return 0
+					}
+					_ = resp.Body.Close()
+					return resp.StatusCode
+				}
+				if s := get(); s != 200 {
+					t.Fatal(s)
+				}
+				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x", TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
+					Timeout:         durationpb.New(time.Minute),
+					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"}}}})
+				testutil.NoError(t, err)
+				m.pushAndWait(t, func() {
+					m.editListener(listener, func(l *listenerv3.Listener) {
+						for _, c := range l.GetFilterChains() {
+							c.Filters = append([]*listenerv3.Filter{{Name: "ask", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: packed}}}, c.GetFilters()...)
+						}
+					})
+				})
+				if s := get(); (s == 200) == denies || a.checkCount.Load() == 0 {
+					t.Errorf("%d, and the service was asked %d times", s, a.checkCount.Load())
+				}
+				if denies {
+					return
+				}
+				m.pushAndWait(t, func() { m.editListener(listener, denyRequests(t, "/elsewhere")) })
+				if s := get(); s != 200 || a.checkCount.Load() != 1 || tunnels.Load() != 1 {
+					t.Errorf("after another push %d; asked %d times about %d tunnels", s, a.checkCount.Load(), tunnels.Load())
+				}
+			})
+		}
+	}
+}

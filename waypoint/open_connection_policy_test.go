@@ -1,0 +1,344 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// These tests push a configuration under open connections: what has outlived the push may go on only if a new one could begin.
+
+// push changes the configuration by edit, and waits until it is in force.
+func (m *testMesh) pushAndWait(t *testing.T, edit func()) {
+	t.Helper()
+	before := m.server.CompiledConfig().Version
+	edit()
+	m.waitForNewConfig(t, before)
+}
+
+// denyRules are the rules that deny whatever has a path; "" is for every request and every connection.
+func denyRules(path string) *rbacv3.RBAC {
+	what := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
+	if path != "" {
+		what.Rule = &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
+			Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: path}}}}}
+	}
+	return &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"no": {
+		Permissions: []*rbacv3.Permission{what}, Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}}}}}
+}
+
+// denyRequests denies a path in every connection manager of a listener.
+func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		for _, c := range l.GetFilterChains() {
+			for _, f := range c.GetFilters() {
+				var h hcmv3.HttpConnectionManager
+				if !f.GetTypedConfig().MessageIs(&h) || f.GetTypedConfig().UnmarshalTo(&h) != nil {
+					continue
+				}
+				h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)})}, h.HttpFilters...)
+				a, err := anypb.New(&h)
+				testutil.NoError(t, err)
+				f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
+			}
+		}
+	}
+}
+
+// denyConnections denies all connections, in front of HTTP too.
+func denyConnections(t *testing.T) func(*listenerv3.Listener) {
+	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
+	testutil.NoError(t, err)
+	return func(l *listenerv3.Listener) {
+		for _, c := range l.GetFilterChains() {
+			c.Filters = append([]*listenerv3.Filter{{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}}}, c.GetFilters()...)
+		}
+	}
+}
+
+// withoutService gives the service's address to another one.
+func withoutService(t *testing.T) func(*listenerv3.Listener) {
+	return func(l *listenerv3.Listener) {
+		b, err := protojson.Marshal(l)
+		testutil.NoError(t, err)
+		testutil.NoError(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(vip), []byte("10.96.0.99")), l))
+	}
+}
+
+// lasting serves what has no end: a WebSocket that echoes, and answers that say "tick" as long as the request's body does.
+func serveEndlessEcho(w http.ResponseWriter, r *http.Request) {
+	c := http.NewResponseController(w)
+	if r.Header.Get("Upgrade") != "" {
+		conn, _, err := c.Hijack()
+		if err != nil {
+			return
+		}
+		_, _ = io.WriteString(conn, "HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
+		_, _ = io.Copy(conn, conn)
+		_ = conn.Close()
+		return
+	}
+	_ = c.EnableFullDuplex()
+	w.WriteHeader(http.StatusOK)
+	_ = c.Flush()
+	_, _ = io.Copy(flushingWriter{w, c}, r.Body)
+	<-r.Context().Done()
+}
+
+type flushingWriter struct {
+	io.Writer
+	controller *http.ResponseController
+}
+
+func (f flushingWriter) Write(p []byte) (int, error) {
+	n, err := f.Writer.Write(p)
+	_ = f.controller.Flush()
+	return n, err
+}
+
+// open is a request that lasts: what the client writes comes back.
+type echoStream struct {
+	writer io.Writer
+	reader io.Reader
+}
+
+func (o echoStream) wantEcho(t *testing.T) {
+	t.Helper()
+	b := make([]byte, 4)
+	_, err := io.WriteString(o.writer, "tick")
+	testutil.NoError(t, err)
+	_, err = io.ReadFull(o.reader, b)
+	testutil.NoError(t, err)
+}
+
+// websocket opens one inside a new tunnel.
+func (c *hboneClient) openWebSocket(t *testing.T, path string) echoStream {
+	t.Helper()
+	conn, err := c.openTunnel(httpVIP)
+	testutil.NoError(t, err)
+	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
+	testutil.NoError(t, err)
+	r := bufio.NewReader(conn)
+	if head, err := readRawHeaders(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 101") {
+		t.Fatalf("%q %v", head, err)
+	}
+	return echoStream{conn, r}
+}
+
+// stream opens a request whose body and answer last.
+func openEchoStream(t *testing.T, c *http.Client, path string) echoStream {
+	t.Helper()
+	c.Timeout = 0
+	body, w := io.Pipe()
+	t.Cleanup(func() { _ = w.Close() })
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://helloworld"+path, body)
+	testutil.NoError(t, err)
+	resp, err := c.Do(r)
+	testutil.NoError(t, err)
+	t.Cleanup(func() { _ = resp.Body.Close() })
+	if resp.StatusCode != http.StatusOK {
+		t.Fatal(resp.Status)
+	}
+	return echoStream{w, resp.Body}
+}
+
+// A DENY ends what is open and would not be let in any more, whether it moves or is silent. All else goes on through the same push.
+func TestNewPolicyResetsDeniedRequests(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(serveEndlessEcho)))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	kinds := map[string]func(path string) echoStream{
+		"WebSocket": func(path string) echoStream { return c.openWebSocket(t, path) },
+		"HTTP/1.1":  func(path string) echoStream { return openEchoStream(t, c.http1Client(httpVIP), path) },
+		"HTTP/2":    func(path string) echoStream { return openEchoStream(t, c.http2Client(httpVIP), path) },
+	}
+	deniedStreams, allowed := map[string]echoStream{}, map[string]echoStream{}
+	for kind, begin := range kinds {
+		deniedStreams[kind], allowed[kind] = begin("/hello/refused"), begin("/hello/allowed")
+		deniedStreams[kind].wantEcho(t)
+	}
+	m.pushAndWait(t, func() { m.editMainListener(denyRequests(t, "/hello/refused")) })
+	for kind, o := range deniedStreams {
+		ended := make(chan error, 1)
+		go func() { _, err := o.reader.Read(make([]byte, 1)); ended <- err }()
+		select {
+		case err := <-ended:
+			if err == nil || err == io.EOF {
+				t.Errorf("%s ends as if it were whole: %v", kind, err)
+			}
+		case <-time.After(10 * time.Second):
+			t.Errorf("%s goes on under a policy that denies it", kind)
+		}
+	}
+	for _, o := range allowed {
+		o.wantEcho(t)
+	}
+}
+
+// Kept tunnels, silent ones too, are asked about before their next request: by the policy on the CONNECT, for connections to the HBONE port, and for
+// connections in front of HTTP.
+func TestNewPolicyAppliesToOpenTunnels(t *testing.T) {
+	for what, deny := range map[string]func(m *testMesh){
+		"on the CONNECT":               func(m *testMesh) { m.editListener("connect_terminate", denyRequests(t, "")) },
+		"for connections to the port":  func(m *testMesh) { m.editListener("connect_terminate", denyConnections(t)) },
+		"for connections, in the mesh": func(m *testMesh) { m.editMainListener(denyConnections(t)) },
+		"none: the service has left":   func(m *testMesh) { m.editMainListener(withoutService(t)) },
+	} {
+		t.Run(what, func(t *testing.T) {
+			m := newSampleMesh(t, withoutPolicy)
+			var served atomic.Int64
+			m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) })))
+			m.setEndpoints(httpCluster, podV1+":5000")
+			m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+			c := m.newClient("sleep")
+			clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
+			for _, h := range clients {
+				if s, _ := doRequest(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
+					t.Fatal(s)
+				}
+			}
+			silent, err := c.openTunnel(httpVIP) // in which nothing has been said
+			testutil.NoError(t, err)
+			waitUntilAllParked(t)
+			m.pushAndWait(t, func() { deny(m) })
+			before := served.Load()
+			_, _ = io.WriteString(silent, "GET /hello HTTP/1.1\r\nhost: helloworld\r\nconnection: close\r\n\r\n") // an error shows in what is read
+			if response, _ := io.ReadAll(silent); len(response) > 0 {
+				t.Errorf("a silent tunnel is served: %q", response)
+			}
+			for version, h := range clients {
+				began := time.Now()
+				resp, err := h.Get("http://helloworld/hello")
+				if err == nil {
+					_ = resp.Body.Close()
+					t.Errorf("%s: %s", version, resp.Status)
+				} else if took := time.Since(began); took > h.Timeout/2 {
+					t.Errorf("%s: the client hears of it after %v: %v", version, took, err)
+				}
+			}
+			if n := served.Load() - before; n > 0 {
+				t.Errorf("%d requests were served", n)
+			}
+		})
+	}
+}
+
+// headers_with_underscores_action holds for both versions of HTTP, in kept tunnels too.
+func TestHeadersWithUnderscoresAction(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		for _, h := range []http.Header{r.Header, r.Trailer} {
+			for name, values := range h {
+				if strings.Contains(name, "_") && len(values) > 0 { // the names of trailers are announced
+					fmt.Fprint(w, name, " ")
+				}
+			}
+		}
+	})))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	clients := map[string]*http.Client{"HTTP/1.1": c.http1Client(httpVIP), "HTTP/2": c.http2Client(httpVIP)}
+	// ask returns the answer to a request with an underscore in its head, or in its trailers.
+	send := func(h *http.Client, trailer bool) string {
+		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello", struct{ io.Reader }{strings.NewReader("x")})
+		testutil.NoError(t, err)
+		if trailer {
+			r.Trailer = http.Header{"X_user": {"admin"}}
+		} else {
+			r.Header["X_user"] = []string{"admin"}
+		}
+		resp, err := h.Do(r)
+		if err != nil {
+			return "reset"
+		}
+		defer func() { _ = resp.Body.Close() }()
+		body, err := io.ReadAll(resp.Body)
+		testutil.NoError(t, err)
+		return fmt.Sprint(resp.StatusCode, " ", strings.ToLower(string(body)))
+	}
+	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
+		m.pushAndWait(t, func() {
+			m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+				h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{HeadersWithUnderscoresAction: a}
+			}))
+		})
+	}
+	for _, step := range []struct {
+		action corev3.HttpProtocolOptions_HeadersWithUnderscoresAction
+		want   map[string]string
+	}{
+		{corev3.HttpProtocolOptions_ALLOW, map[string]string{"HTTP/1.1": "200 x_user ", "HTTP/2": "200 x_user "}},
+		{corev3.HttpProtocolOptions_DROP_HEADER, map[string]string{"HTTP/1.1": "200 ", "HTTP/2": "200 "}},
+		{corev3.HttpProtocolOptions_REJECT_REQUEST, map[string]string{"HTTP/1.1": "400 bad request", "HTTP/2": "reset"}},
+	} {
+		set(step.action)
+		for version, h := range clients {
+			if got := send(h, false); got != step.want[version] {
+				t.Errorf("%v, %s: %q", step.action, version, got)
+			}
+			if got := send(h, true); version == "HTTP/2" && (got == "200 ") == (step.action == corev3.HttpProtocolOptions_REJECT_REQUEST) {
+				t.Errorf("%v in trailers: %q", step.action, got) // those of HTTP/1.1 are left out anyhow
+			}
+		}
+	}
+}
+
+// Sessions that have ended leave nothing behind: whether the client ended them, or nobody listened at the endpoint. Its circuit breaker has room for
+// the next one.
+func TestTCPSessionsReleaseResources(t *testing.T) {
+	const tcpCluster = "inbound-vip|9000|tcp|helloworld.default.svc.cluster.local"
+	m := newSampleMesh(t, withoutPolicy)
+	m.setEndpoints(tcpCluster, podV1+":9000")
+	m.ads.mu.Lock()
+	var c clusterv3.Cluster
+	err := m.ads.resources[xdsclient.TypeCluster][tcpCluster].UnmarshalTo(&c)
+	m.ads.mu.Unlock()
+	testutil.NoError(t, err)
+	c.CircuitBreakers.Thresholds[0].MaxConnections = wrapperspb.UInt32(1)
+	m.ads.set(tcpCluster, &c)
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep")
+	for range 3 { // there is no route to the pod
+		if conn, err := client.openTunnel(tcpVIP); err == nil {
+			if _, err := conn.Read(make([]byte, 1)); err == nil {
+				t.Fatal("somebody answers")
+			}
+		}
+	}
+	m.startHBONEPod(podV1, serveGreeter)
+	conn, r, line := readGreeting(t, client, tcpVIP)
+	if !strings.HasPrefix(line, "220") {
+		t.Fatalf("%q", line)
+	}
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	_, err = io.ReadAll(r)
+	testutil.NoError(t, err)
+	client.conn.Close(nil)
+	testutil.Eventually(t, "nothing is left", m.checkIdle)
+}

@@ -1,0 +1,148 @@
+package waypoint_test
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// Tunnels whose clients have nothing to say give their goroutines back, and serve the next request all the same.
+func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	const n = 50
+	var clients []*http.Client
+	for range n {
+		clients = append(clients, c.http1Client(httpVIP))
+	}
+	testutil.Eventually(t, "a goroutine in each tunnel", func() error { // in a slow round the first ones are parked before the last one is asked
+		for _, h := range clients {
+			if s, _ := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+				t.Fatal(s)
+			}
+		}
+		if got := countHTTP1Goroutines(); got != n {
+			return fmt.Errorf("%d goroutines wait for requests in %d tunnels", got, n)
+		}
+		return nil
+	})
+	waitUntilAllParked(t)
+	for round := range 3 {
+		for _, h := range clients {
+			if s, body := doRequest(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 || !strings.HasPrefix(body, "Hello") {
+				t.Fatalf("round %d: %d %q", round, s, body)
+			}
+		}
+		if round == 1 {
+			waitUntilAllParked(t)
+		}
+	}
+}
+
+// The codec of a parked tunnel is let go. What the connection is allowed, what it has used of that, and half a head are there when it goes on.
+func TestParkedTunnelsKeepState(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5)}
+	}))
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	const begun = "GET /hello HTTP/1.1\r\nHost: a\r\n"
+	cases := []struct {
+		before, after string
+		status        int
+		conn          net.Conn
+		in            *bufio.Reader
+	}{
+		{after: begun + "\r\n", status: 200},
+		{before: begun, after: "\r\n", status: 200},
+		{after: begun + strings.Repeat("a: b\r\n", 6) + "\r\n", status: 431},
+	}
+	send := func(i int, text string) (status int, last bool) {
+		fmt.Fprint(cases[i].conn, text)
+		resp, err := http.ReadResponse(cases[i].in, nil)
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
+		return resp.StatusCode, resp.Close
+	}
+	for i := range cases {
+		conn, err := c.openTunnel(httpVIP)
+		testutil.NoError(t, err)
+		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
+		if status, last := send(i, begun+"\r\n"); status != 200 || last {
+			t.Fatalf("the first request: %d, last %t", status, last)
+		}
+		fmt.Fprint(conn, cases[i].before)
+	}
+	waitUntilAllParked(t)
+	for i, c := range cases {
+		if status, last := send(i, c.after); status != c.status || !last {
+			t.Errorf("%q, then %q: %d, last %t; want %d, and the last", c.before, c.after, status, last, c.status)
+		}
+	}
+}
+
+// waiting is how many goroutines of this process wait for requests in tunnels.
+func countHTTP1Goroutines() int {
+	buf := make([]byte, 16<<20)
+	return strings.Count(string(buf[:runtime.Stack(buf, true)]), "exchange.(*http1Loop).run")
+}
+
+// allParked waits until no tunnel holds a goroutine.
+func waitUntilAllParked(t *testing.T) {
+	t.Helper()
+	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
+		if got := countHTTP1Goroutines(); got != 0 {
+			return fmt.Errorf("%d are still there", got)
+		}
+		return nil
+	})
+}
+
+// A parked tunnel notices that its client leaves, in order or not.
+func TestParkedTunnelDetectsClose(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHelloPods()
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	c := m.newClient("sleep")
+	leave := []func(io.Closer){
+		func(conn io.Closer) { _ = conn.(interface{ CloseWrite() error }).CloseWrite() },
+		func(conn io.Closer) { _ = conn.Close() },
+	}
+	var conns []net.Conn
+	for range leave {
+		conn, err := c.openTunnel(httpVIP)
+		testutil.NoError(t, err)
+		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
+		_, err = conn.Read(make([]byte, 1<<10))
+		testutil.NoError(t, err)
+		conns = append(conns, conn)
+	}
+	waitUntilAllParked(t)
+	for i, conn := range conns {
+		leave[i](conn)
+		testutil.Eventually(t, "the stream's end", func() error {
+			if n := c.conn.ActiveStreams(); n != len(conns)-1-i {
+				return fmt.Errorf("%d streams are open", n)
+			}
+			return nil
+		})
+	}
+}

@@ -1,0 +1,48 @@
+package push
+
+import (
+	"log/slog"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+// An empty configuration takes force when it has lasted, or when istiod says the same on another stream. On the same one it says nothing new.
+func TestEmptyConfigNeedsDelayOrConfirmation(t *testing.T) {
+	full := &compiled.Config{Listeners: []*compiled.Listener{{}}, Clusters: map[string]*compiled.Cluster{"c": {}}}
+	noListener, noCluster := &compiled.Config{Clusters: full.Clusters}, &compiled.Config{Listeners: full.Listeners}
+	for name, c := range map[string]struct {
+		next       *compiled.Config
+		event      func(w *emptyConfigGuard)
+		wantActive bool // next is in force afterwards
+	}{
+		"nothing":                      {noListener, func(*emptyConfigGuard) {}, false},
+		"the same stream says it":      {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 1) }, false},
+		"another stream says it":       {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, noListener, 2) }, true},
+		"another stream, another type": {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noListener, 2) }, false},
+		"another stream has them":      {noListener, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeListener, full, full, 2) }, false},
+		"no clusters on another":       {noCluster, func(w *emptyConfigGuard) { w.confirm(xdsclient.TypeCluster, full, noCluster, 2) }, true},
+		"most of the time passes":      {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay - time.Second) }, false},
+		"all of it passes":             {noListener, func(*emptyConfigGuard) { time.Sleep(emptyConfigDelay) }, true},
+		"they come back in between":    {noListener, func(w *emptyConfigGuard) { time.Sleep(emptyConfigDelay); w.remainingDelay(full, full, 1) }, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &emptyConfigGuard{log: slog.New(slog.DiscardHandler), delay: emptyConfigDelay}
+				if w.remainingDelay(full, full, 1) != 0 || len(w.unapplied()) != 0 {
+					t.Fatal("a configuration that is whole is held back")
+				}
+				if wait := w.remainingDelay(full, c.next, 1); wait != emptyConfigDelay || len(w.unapplied()) != 1 {
+					t.Fatalf("held back for %v", wait)
+				}
+				c.event(w)
+				if got := w.remainingDelay(full, c.next, 2) == 0; got != c.wantActive || (len(w.unapplied()) == 0) != c.wantActive {
+					t.Errorf("in force: %v, behind: %v", got, w.unapplied())
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,71 @@
+package route
+
+import (
+	"math/rand/v2"
+	"strings"
+	"testing"
+)
+
+// What is known of the values that match an expression is so, and changes no result.
+func TestRegexLiteralsPreserveResults(t *testing.T) {
+	fragments := []string{"a", "b", "ab", ".*", ".+", ".", "(a|b)", "(ab)", "(.*)", "a?", "(?i:a)", "[ab]", "(?:a.*b)", "^", "$", `\b`, "é", "(?s:.*)", "|", "()", "a*", `\n`}
+	texts := []string{"a", "b", "a", "b", "A", "\n", "é", "\xff", "ab", "-"}
+	r := rand.New(rand.NewPCG(1, 2))
+	randomString := func(from []string, n int) string {
+		var b strings.Builder
+		for range r.IntN(n) {
+			b.WriteString(from[r.IntN(len(from))])
+		}
+		return b.String()
+	}
+	matched := 0
+	for range 20000 {
+		expr := randomString(fragments, 6)
+		e, err := compileRegexMatcher(expr)
+		if err != nil {
+			t.Fatalf("%q: %v", expr, err)
+		}
+		for range 10 {
+			v := randomString(texts, 6)
+			want := e.Match(v)
+			if got := e.match(v); got != want || want && !strings.HasPrefix(v, e.prefix) {
+				t.Fatalf("%q and %q: %v, want %v; it begins with %q", expr, v, got, want, e.prefix)
+			}
+			if want {
+				matched++
+			}
+		}
+	}
+	if matched < 1000 {
+		t.Errorf("only %d texts matched", matched)
+	}
+}
+
+// Of an expression its first word is known, and its longest.
+func TestRegexLiteralExtraction(t *testing.T) {
+	for expr, want := range map[string][2]string{
+		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
+	} {
+		if e, err := compileRegexMatcher(expr); err != nil || [2]string{e.prefix, e.requiredLiteral} != want {
+			t.Errorf("%s: begins with %q, has %q; %v", expr, e.prefix, e.requiredLiteral, err)
+		}
+	}
+}
+
+// Routes for hundreds of versions and a long field: what most of them cost is looking for a word.
+func BenchmarkRegexMatcher(b *testing.B) {
+	field := strings.Repeat("version=12345; ", 50<<10/15)
+	for name, expr := range map[string]string{"word": ".*user=anna.*", "class": "[a-z]+=[0-9]+.*user=anna"} {
+		b.Run(name, func(b *testing.B) {
+			e, err := compileRegexMatcher(expr)
+			if err != nil {
+				b.Fatal(err)
+			}
+			for b.Loop() {
+				if e.match(field) {
+					b.Fatal("matched")
+				}
+			}
+		})
+	}
+}

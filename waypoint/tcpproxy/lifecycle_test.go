@@ -1,0 +1,421 @@
+package tcpproxy
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// What one side does, the other one sees.
+func TestCloseAndResetPropagate(t *testing.T) {
+	long := strings.Repeat("0123456789", 30000)
+	for name, do := range map[string]func(m *testMesh){
+		"the server ends first, and still hears": func(m *testMesh) {
+			m.server.send("hello")
+			_ = m.server.CloseWrite()
+			m.checkState("hello<end>", "", "")
+			m.client.send("bye")
+			_ = m.client.CloseWrite()
+			m.checkState("hello<end>", "bye<end>", "after 0s -")
+		},
+		"the client ends first, and still hears": func(m *testMesh) {
+			m.client.send(long)
+			_ = m.client.CloseWrite()
+			m.checkState("", long+"<end>", "")
+			m.server.send(long + "!")
+			_ = m.server.CloseWrite()
+			m.checkState(long+"!<end>", long+"<end>", "after 0s -")
+			if r := m.records[0]; r.BytesReceived != 300000 || r.BytesSent != 300001 {
+				m.t.Errorf("received %d, sent %d", r.BytesReceived, r.BytesSent)
+			}
+		},
+		"the client resets": func(m *testMesh) {
+			m.client.Reset(message.Cancel)
+			m.checkState("", resetMarker, "after 0s -")
+		},
+		"it resets after its end": func(m *testMesh) {
+			_ = m.client.CloseWrite()
+			m.checkState("", "<end>", "")
+			m.client.Reset(message.Cancel)
+			m.checkState("", resetMarker, "after 0s -")
+		},
+		"the server resets": func(m *testMesh) {
+			m.server.Reset(message.Cancel)
+			m.checkState(resetMarker, "", "after 0s UR, endpoint_reset")
+		},
+		"it resets after its end, while the client has more to say": func(m *testMesh) {
+			_ = m.server.CloseWrite()
+			m.checkState("<end>", "", "")
+			m.server.Reset(message.Cancel)
+			m.checkState(resetMarker, "", "after 0s UR, endpoint_reset")
+		},
+		"it resets after the client's end, which is no failure": func(m *testMesh) {
+			_ = m.client.CloseWrite()
+			m.checkState("", "<end>", "")
+			m.server.Reset(message.Cancel)
+			m.checkState(resetMarker, "<end>", "after 0s UR")
+		},
+		"the chain goes": func(m *testMesh) {
+			m.chain.Store(nil)
+			m.session.Recheck()
+			time.Sleep(time.Minute)
+			m.checkState(resetMarker, resetMarker, "after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
+		},
+		"it becomes one for HTTP": func(m *testMesh) {
+			m.chain.Store(&compiled.Chain{HTTP: &compiled.HTTPManager{}})
+			m.session.Recheck()
+			time.Sleep(time.Minute)
+			m.checkState(resetMarker, resetMarker, "after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
+		},
+		"it cannot be honoured any more": func(m *testMesh) {
+			m.setFilters().ConfigErr = errors.New("a filter that is not known")
+			m.session.Recheck()
+			time.Sleep(time.Minute)
+			m.checkState(resetMarker, resetMarker, "after 45s NFCF config_refused, refused_config a filter that is not known")
+		},
+		"the server is to have TLS": func(m *testMesh) {
+			m.requireUpstreamTLS()
+			m.session.Recheck()
+			m.checkState(resetMarker, resetMarker, "after 0s - upstream_tls_changed")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { withTestMesh(t, func(m *testMesh) { m.startSession(); do(m) }) })
+	}
+}
+
+// secure has the first pod spoken to by TLS from now on.
+func (m *testMesh) requireUpstreamTLS() {
+	e := newPodEndpoint(1, 0)
+	e.Hops = append(e.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+	m.cluster.Endpoints = []*compiled.Endpoint{e}
+	m.pushCluster()
+}
+
+// Bytes of either side put the idle timeout off, and nothing puts off the longest duration.
+func TestIdleTimeoutAndMaxDuration(t *testing.T) {
+	long := strings.Repeat("x", 60000)
+	for _, c := range []struct {
+		idle, longest, limit time.Duration
+		log                  string
+	}{
+		{time.Minute, time.Hour, time.Minute, "after 3m30s - tcp_session_idle_timeout, idle_timeout connectionPool.tcp.idleTimeout"},
+		{time.Minute, 3 * time.Minute, 3 * time.Minute, "after 3m0s DT max_connection_duration, duration_limit connectionPool.tcp.maxConnectionDuration"},
+	} {
+		withTestMesh(t, func(m *testMesh) {
+			m.tcp.IdleTimeout, m.tcp.MaxDuration = c.idle, c.longest
+			m.startSession()
+			for i, p := range []*testPeer{m.client, m.server, m.client} {
+				time.Sleep(50 * time.Second)
+				p.send([]string{"a", "b", long}[i])
+			}
+			time.Sleep(5 * time.Minute)
+			if m.checkState("b"+resetMarker, "a"+long+resetMarker, c.log); m.records[0].Failure.Limit != c.limit {
+				m.t.Errorf("the limit was %v", m.records[0].Failure.Limit)
+			}
+		})
+	}
+}
+
+// ejects has the cluster take an endpoint out after so many failures in a row.
+func (m *testMesh) enableOutlierDetection(after uint32) {
+	m.cluster.Outlier = &compiled.OutlierDetection{Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour, MaxEjectionPercent: 100}
+}
+
+// How a session finds its server, or does not.
+func TestUpstreamConnectOutcomes(t *testing.T) {
+	const one, two, three = "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80"
+	ejected := func(m *testMesh, want uint64) {
+		m.t.Helper()
+		if n := m.env.Clusters.Get("c").Stats.Ejections.Load(); n != want {
+			m.t.Errorf("%d are ejected, want %d", n, want)
+		}
+	}
+	for name, do := range map[string]func(m *testMesh){
+		"as many attempts as there may be": func(m *testMesh) {
+			m.enableOutlierDetection(1)
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2)}, 2
+			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
+			m.startSession()
+			m.checkState(resetMarker, noConnMarker, "after 0s UF,URX, port_closed CONNECT failed with status 503")
+			r := m.records[0]
+			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" || r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
+				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" || m.session.failedHost.Key != two {
+				m.t.Errorf("%+v", r)
+			}
+			ejected(m, 2)
+		},
+		"one, unless more are configured": func(m *testMesh) {
+			m.tunnelDelays[one] = -1
+			if m.startSession(); len(m.dialedPods) != 1 {
+				m.t.Errorf("asked %v", m.dialedPods)
+			}
+		},
+		"the third one serves": func(m *testMesh) {
+			m.enableOutlierDetection(1)
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1), newPodEndpoint(3, 2)}, 9
+			m.tunnelDelays[one], m.tunnelDelays[two] = -1, -1
+			m.startSession()
+			if m.checkState("", "", ""); !slices.Equal(m.dialedPods, []string{one, two, three}) {
+				m.t.Errorf("asked %v", m.dialedPods)
+			}
+		},
+		"a connection ends a row of failures": func(m *testMesh) {
+			m.enableOutlierDetection(2)
+			m.pushCluster()
+			h := m.env.Clusters.Get("c").Hosts()[0]
+			h.ReportOutcome(cluster.ConnectFailed)
+			m.startSession()
+			h.ReportOutcome(cluster.ConnectFailed)
+			ejected(m, 0)
+		},
+		"a silent endpoint takes no attempt": func(m *testMesh) {
+			m.enableOutlierDetection(1)
+			m.cluster.Endpoints, m.tunnelDelays[one] = []*compiled.Endpoint{newPodEndpoint(1, 0), newPodEndpoint(2, 1)}, time.Minute
+			m.cluster.CircuitBreakers.MaxConnections = 2 // the probe of the silent one is a connection, too
+			m.startSession()
+			time.Sleep(2 * time.Second)
+			m.client.send("hello")
+			m.checkState("", "hello", "")
+			ejected(m, 0)
+		},
+		"a client that leaves says nothing of the endpoint": func(m *testMesh) {
+			m.enableOutlierDetection(1)
+			m.tunnelDelays[one] = time.Second
+			m.startSession()
+			m.client.Reset(message.Cancel)
+			if synctest.Wait(); len(m.records) != 1 {
+				m.t.Error("it is still waited for")
+			}
+			ejected(m, 0)
+		},
+		"policy changes meanwhile": func(m *testMesh) {
+			m.tunnelDelays[one] = time.Second / 2
+			m.startSession()
+			m.setFilters(newFixedPolicy("new", false))
+			m.session.Recheck()
+			time.Sleep(time.Second)
+			if synctest.Wait(); m.client.transcript() != resetMarker || m.server != nil && m.server.transcript() != "<CANCEL>" || m.records[0].ConnectionTerminationDetails != "denied" {
+				m.t.Errorf("the client has %q, the server %q", m.client.transcript(), m.server.transcript())
+			}
+		},
+		"TLS comes meanwhile": func(m *testMesh) {
+			m.tunnelDelays[one] = time.Second / 2
+			m.startSession()
+			m.client.send("secret")
+			m.requireUpstreamTLS()
+			m.session.Recheck()
+			time.Sleep(time.Second)
+			m.checkState(resetMarker, "<CANCEL>", "after 500ms - upstream_tls_changed")
+		},
+		"the cluster cannot be honoured": func(m *testMesh) {
+			m.cluster.ConfigErr = errors.New("a socket that is not known")
+			m.startSession()
+			m.checkState(resetMarker, noConnMarker, "after 0s NFCF config_refused, refused_config a socket that is not known")
+		},
+		"it has as many connections as it may": func(m *testMesh) {
+			m.cluster.CircuitBreakers.MaxConnections = 0
+			m.startSession()
+			m.checkState(resetMarker, noConnMarker, "after 0s UO, circuit_breaker connectionPool.tcp.maxConnections")
+		},
+		"all of its endpoints are down": func(m *testMesh) {
+			m.cluster.Endpoints[0].Health = compiled.Unhealthy
+			m.startSession()
+			m.checkState(resetMarker, noConnMarker, "after 0s UH, endpoints_ejected")
+		},
+		"the name leads nowhere": func(m *testMesh) {
+			m.cluster.DynamicDNS, m.info.RequestedServerName = &compiled.DynamicDNS{HostWildcard: "*.example"}, "other"
+			m.startSession()
+			m.checkState(resetMarker, noConnMarker, `after 0s DF, name_not_found name "other": does not match *.example`)
+			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": does not match *.example` {
+				m.t.Error(got)
+			}
+		},
+		"the client's address decides": func(m *testMesh) {
+			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = compiled.LBConfig{Policy: compiled.Maglev, MaglevTableSize: 251}, nil, true
+			for n := range 200 {
+				m.cluster.Endpoints = append(m.cluster.Endpoints, newPodEndpoint(n+1, 0))
+			}
+			m.startSession()
+			h, _ := m.env.Clusters.Get("c").Pick(&cluster.PickContext{Hash: route.HashAddress(m.info.Remote.Addr()), HasHash: true})
+			if !slices.Equal(m.dialedPods, []string{h.Key}) {
+				m.t.Errorf("asked %v, want %s", m.dialedPods, h.Key)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) { withTestMesh(t, do) })
+	}
+}
+
+// reporter notes what it is told.
+type recordingReporter struct {
+	networkFilterFunc
+	period  time.Duration
+	reports []string
+}
+
+func (r *recordingReporter) Interval() time.Duration { return r.period }
+func (r *recordingReporter) Report(rec *telemetry.Record, p filter.SessionPhase) {
+	lasted, _ := rec.Duration.Get()
+	r.reports = append(r.reports, fmt.Sprint([]string{"opened", "ongoing", "closed"}[p], " ", lasted, " ", rec.BytesReceived, "/", rec.BytesSent))
+}
+
+func newTestMetadata(value string) *corev3.Metadata {
+	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"mine": {Fields: map[string]*structpb.Value{"from": structpb.NewStringValue(value)}}}}
+}
+
+// All that a record has of a session, and who is told of it.
+func TestSessionRecordAndReports(t *testing.T) {
+	withTestMesh(t, func(m *testMesh) {
+		client, verdict := &telemetry.Peer{Name: "client"}, telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/all", Allowed: true}}
+		finds := networkFilterFunc(func(c *filter.Conn) *filter.Denial {
+			c.Peer, c.Authz = client, verdict
+			c.State.Set(filter.PeerPrincipalKey, "spiffe://client", filter.NotShared)
+			c.State.Set(filter.LocalPrincipalKey, "spiffe://waypoint", filter.NotShared)
+			return nil
+		})
+		often := &recordingReporter{networkFilterFunc: finds, period: 2 * time.Second}
+		m.setFilters(&recordingReporter{networkFilterFunc: finds, period: time.Hour}, often, &recordingReporter{networkFilterFunc: finds, period: 3 * time.Second}, &recordingReporter{networkFilterFunc: finds})
+		m.cluster.AltStatName, m.cluster.Service.Host, m.cluster.Metadata, m.cluster.Endpoints[0].Metadata = "short", "db", newTestMetadata("cluster"), newTestMetadata("endpoint")
+		m.tunnelDelays["10.0.0.1:80"], m.info.TunnelStart = time.Second/2, time.Now().Add(-time.Second).UnixNano()
+		m.env.RouteMetrics, m.env.Tap = &metrics.Routes{}, &tap.Tap{}
+		m.env.RouteMetrics.Snapshot()
+		watcher, err := m.env.Tap.Watch(tap.Filter{})
+		if err != nil {
+			m.t.Fatal(err)
+		}
+		m.startSession()
+		time.Sleep(time.Second)
+		synctest.Wait()
+		m.client.send("hello")
+		time.Sleep(2 * time.Second)
+		m.server.send("bye")
+		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
+		m.checkState("bye<end>", "hello<end>", "after 3s -")
+		got, half := m.records[0], telemetry.At(time.Second/2)
+		want := telemetry.Record{
+			Start: got.Start, Duration: telemetry.Took(3 * time.Second), FilterChain: "chain", ConnectionID: 7, DownstreamRemote: m.info.Remote, DownstreamLocal: m.info.Local,
+			Timing: telemetry.Timing{
+				TunnelStart: telemetry.Before(time.Second), PoolWait: telemetry.At(0), PoolReady: half, ConnectStart: telemetry.At(0), ConnectEnd: half, SessionEnd: telemetry.At(3 * time.Second),
+			},
+			Source: client, PeerPrincipal: "spiffe://client", LocalPrincipal: "spiffe://waypoint", Authz: verdict, Metadata: got.Metadata, FilterState: got.FilterState,
+			UpstreamCluster: "c", UpstreamClusterAlt: "short", Service: &telemetry.Service{Host: "db"}, Attempts: 1, UpstreamHost: "pod1", UpstreamAddress: netip.MustParseAddrPort("10.0.0.1:80"),
+			Destination: &telemetry.Peer{Name: "told"}, Link: &telemetry.Link{ID: 1, LocalText: "envoy://internal_client_address/"},
+			BytesReceived: 5, WireBytesReceived: 5, UpstreamWireBytesSent: 5, BytesSent: 3, WireBytesSent: 3, UpstreamWireBytesReceived: 3,
+		}
+		if !reflect.DeepEqual(got, want) || !got.Start.Equal(m.startTime) {
+			m.t.Errorf("%+v, want\n%+v", got, want)
+		}
+		for source, from := range map[telemetry.MetadataSource]string{telemetry.MetadataCluster: "cluster", telemetry.MetadataUpstreamHost: "endpoint", telemetry.MetadataRoute: ""} {
+			if v := got.Metadata.Lookup(source, "mine", []string{"from"}); v.GetStringValue() != from || got.Metadata.Lookup(source, "other", nil) != nil {
+				m.t.Errorf("metadata of %q: %v", from, v)
+			}
+		}
+		if reports := strings.Join(often.reports, ", "); reports != "opened 500ms 0/0, ongoing 2.5s 5/0, closed 3s 5/3" {
+			m.t.Error(reports)
+		}
+		if counts, _ := m.env.RouteMetrics.Snapshot(); len(counts) != 1 || len(watcher.Requests) != 1 {
+			m.t.Errorf("%d routes are counted, %d sessions are shown", len(counts), len(watcher.Requests))
+		}
+	})
+}
+
+func TestFailuresAreLogged(t *testing.T) {
+	withTestMesh(t, func(m *testMesh) {
+		m.env.FailureLog, m.cluster.Endpoints = diagnosis.NewLog(eventlog.New(slog.New(slog.DiscardHandler))), nil
+		if m.startSession(); m.env.FailureLog.Counts()[failures.NoEndpoints] != 1 || m.records[0].Service != nil {
+			m.t.Errorf("%v of %+v", m.env.FailureLog.Counts(), m.records[0])
+		}
+	})
+}
+
+// deaf is a connection that takes nothing.
+type unwritableConn struct {
+	message.Conn
+	resets int
+}
+
+func (*unwritableConn) Write([]byte) (int, error) { return 0, io.ErrClosedPipe }
+func (*unwritableConn) CloseWrite() error         { return io.ErrClosedPipe }
+func (d *unwritableConn) Reset(message.ResetCode) { d.resets++ }
+
+// says is a connection that has a text, and then ends.
+type stringConn struct {
+	message.Conn
+	reader *strings.Reader
+}
+
+func (s stringConn) Read(p []byte) (int, error) { return s.reader.Read(p) }
+
+// A side that takes no more ends the session for both, once, whatever was to be sent.
+func TestWriteErrorResetsBothSides(t *testing.T) {
+	for _, c := range []struct {
+		prefix, text string
+		left         int
+	}{{"first", "second", 6}, {"", strings.Repeat("x", message.LargeChunkSize+1), 1}, {"", "", 0}} {
+		down, up, from := &unwritableConn{}, &unwritableConn{}, stringConn{reader: strings.NewReader(c.text)}
+		s := &Session{downstream: down, upstream: up}
+		s.copyDirection(from, up, []byte(c.prefix), &s.bytesReceived, func(err error) { t.Errorf("the other side is blamed: %v", err) })
+		if down.resets != 1 || up.resets != 1 || from.reader.Len() != c.left {
+			t.Errorf("%q: %d and %d resets, %d bytes are left", c.prefix, down.resets, up.resets, from.reader.Len())
+		}
+		if s.abort(&idleTimeoutReached); down.resets != 1 || s.endReason != nil {
+			t.Error("it ends twice")
+		}
+	}
+}
+
+// closing is a connection that notes when it is closed.
+type closeRecorder struct {
+	message.Conn
+	closed bool
+}
+
+func (c *closeRecorder) Close() error { c.closed = true; return c.Conn.Close() }
+
+// When both sides have ended in order, their sockets are given back.
+func TestBothConnectionsAreClosed(t *testing.T) {
+	local, client := newPipePair()
+	remote, server := newPipePair()
+	down, up := &closeRecorder{Conn: hbone.FromNetConn(local)}, &closeRecorder{Conn: hbone.FromNetConn(remote)}
+	_, _ = client.CloseWrite(), server.CloseWrite()
+	s := &Session{downstream: down}
+	if s.copyBidirectional(&compiled.TCPProxy{}, up, nil, nil); !down.closed || !up.closed {
+		t.Errorf("closed: the client's %v, the server's %v", down.closed, up.closed)
+	}
+}
+
+// Each weight has its share, be it the smallest.
+func TestSmallestWeightsAreSelected(t *testing.T) {
+	tcp := &compiled.TCPProxy{TotalWeight: 3, Clusters: []compiled.WeightedCluster{{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"}}}
+	got := map[string]int{}
+	for range 3000 {
+		got[pickWeightedCluster(tcp)]++
+	}
+	if len(got) != 3 || min(got["a"], got["b"], got["c"]) < 750 {
+		t.Error(got)
+	}
+}

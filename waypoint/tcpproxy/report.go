@@ -1,0 +1,135 @@
+package tcpproxy
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// reporters are the filters of a chain that are told of the session. As with Envoy, they hear of one that was denied or reached
+// nobody too: a client that is refused again and again shows in istio_tcp_connections_opened_total.
+type sessionReporters []filter.SessionReporter
+
+func findReporters(chain *compiled.Chain) (list sessionReporters) {
+	for _, f := range chain.NetworkFilters {
+		if r, ok := f.(filter.SessionReporter); ok {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
+// interval is the shortest that one of them wants; 0: there are none.
+func (list sessionReporters) shortestInterval() time.Duration {
+	var shortest time.Duration
+	for _, f := range list {
+		if d := f.Interval(); d > 0 && (shortest == 0 || d < shortest) {
+			shortest = d
+		}
+	}
+	return shortest
+}
+
+// report tells them of the session as it stands.
+func (s *Session) report(list sessionReporters, p filter.SessionPhase) {
+	if len(list) == 0 {
+		return
+	}
+	r := s.rec // a copy: the session's goroutine owns the record
+	s.fillRecord(&r)
+	for _, f := range list {
+		f.Report(&r, p)
+	}
+}
+
+// watch runs the session's timers: reports, idle timeout, longest life. It returns what ends them.
+func (s *Session) startTimers(tcp *compiled.TCPProxy, list sessionReporters) (stop func()) {
+	done, ended := make(chan struct{}), make(chan struct{})
+	go func() {
+		defer close(ended)
+		var tick, life, idle <-chan time.Time
+		if every := list.shortestInterval(); every > 0 {
+			tick = time.Tick(every)
+		}
+		if tcp.MaxDuration > 0 {
+			life = time.After(tcp.MaxDuration)
+		}
+		if tcp.IdleTimeout > 0 {
+			idle = time.After(tcp.IdleTimeout)
+		}
+		for {
+			select {
+			case <-done:
+				return
+			case <-tick:
+				s.report(list, filter.SessionOngoing)
+			case <-life:
+				s.abort(&maxDurationReached)
+			case <-idle:
+				remaining := tcp.IdleTimeout - time.Since(time.Unix(0, s.lastActivity.Load()))
+				if remaining <= 0 {
+					s.abort(&idleTimeoutReached)
+					remaining = tcp.IdleTimeout
+				}
+				idle = time.After(remaining)
+			}
+		}
+	}()
+	return func() {
+		close(done)
+		<-ended
+	}
+}
+
+func (s *Session) fillRecord(r *telemetry.Record) {
+	r.BytesReceived, r.BytesSent = s.bytesReceived.Load(), s.bytesSent.Load()
+	r.WireBytesReceived, r.WireBytesSent = r.BytesReceived, r.BytesSent
+	if r.Link != nil {
+		r.UpstreamWireBytesReceived, r.UpstreamWireBytesSent = r.BytesSent, r.BytesReceived
+	}
+	r.Duration = telemetry.Took(time.Since(r.Start))
+	if name := s.serverName.Load(); name != nil {
+		r.RequestedServerName = *name
+	}
+}
+
+// finish tells of the session's end: to the filters that report, and to the access log.
+func (s *Session) finish(chain *compiled.Chain) {
+	r := &s.rec
+	s.fillRecord(r)
+	if duration, ok := r.Duration.Get(); ok {
+		r.Timing.SessionEnd = telemetry.At(duration)
+	}
+	s.mu.Lock()
+	s.closed = true
+	reason := s.endReason
+	s.mu.Unlock()
+	if reason != nil {
+		r.ConnectionTerminationDetails, r.ResponseCodeDetails = reason.Details, reason.CodeDetails
+		r.Flags.Set(reason.Flag)
+		if reason == &connectFailure { // as many attempts as there may be have failed
+			r.Flags.Set(telemetry.FlagUpstreamRetryLimitExceeded)
+		}
+		if reason.Authz.Verdict != nil {
+			r.Authz = reason.Authz
+		}
+		if reason.Cause != failures.Unknown {
+			s.diagnose(chain.TCP, reason)
+		}
+	}
+	s.report(findReporters(chain), filter.SessionClosed)
+	if chain.TCP == nil {
+		return
+	}
+	s.env.History.Observe(&chain.History, r)
+	if s.env.RouteMetrics.On() {
+		s.env.RouteMetrics.Observe(r)
+	}
+	s.env.Tap.Observe(r)
+	for _, l := range chain.TCP.AccessLogs {
+		l.Log(r)
+	}
+}

@@ -1,0 +1,256 @@
+package tcpproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
+)
+
+// mesh has a client and pods in tunnels, in memory and in simulated time. A test changes its configuration, and then begins the session.
+type testMesh struct {
+	t            *testing.T
+	env          *Env
+	tcp          *compiled.TCPProxy
+	cluster      *compiled.Cluster
+	chain        atomic.Pointer[compiled.Chain]
+	info         filter.Conn
+	helloTimeout *time.Duration // for how long it is watched for; nil: it is not
+	startTime    time.Time
+	done         chan struct{}
+	session      *Session
+	client       *testPeer
+
+	mu           sync.Mutex
+	tunnelDelays map[string]time.Duration // after how long a pod's tunnel does; less than nothing: it is refused
+	dialedPods   []string                 // pods
+	server       *testPeer
+	pipes        []net.Conn
+	records      []telemetry.Record
+}
+
+// party is a client or a server. It notes what it gets.
+type testPeer struct {
+	message.Conn
+	mu        sync.Mutex
+	received  []byte
+	endMarker string
+}
+
+func newTestPeer(c message.Conn) *testPeer {
+	p := &testPeer{Conn: c}
+	c.OnReset(func(resetErr *message.ResetError) { p.recordEnd(http2.ErrCode(resetErr.Code).String()) })
+	go func() {
+		if _, err := io.Copy(writerFunc(p.recordData), c); err == nil {
+			p.recordEnd("end")
+		}
+	}()
+	return p
+}
+
+type writerFunc func([]byte)
+
+func (w writerFunc) Write(b []byte) (int, error) { w(b); return len(b), nil }
+
+func (p *testPeer) recordData(b []byte) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.received = append(p.received, b...)
+}
+
+func (p *testPeer) recordEnd(how string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.endMarker = "<" + how + ">"
+}
+
+func (p *testPeer) send(text string) {
+	go fmt.Fprint(p, text)
+	synctest.Wait()
+}
+
+// heard is all that the party has got, and how that has ended.
+func (p *testPeer) transcript() string {
+	if p == nil {
+		return "<no connection>"
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return string(p.received) + p.endMarker
+}
+
+// pod is an endpoint behind a tunnel.
+func newPodEndpoint(n int, priority uint32) *compiled.Endpoint {
+	a := fmt.Sprintf("10.0.0.%d:80", n)
+	return &compiled.Endpoint{Key: a, DisplayName: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a), Weight: 1, Priority: priority,
+		Hops: []compiled.Hop{{Dial: "node"}, {Connect: &compiled.ConnectRequest{Authority: a, WantsPeerInfo: true}}}}
+}
+
+// inMesh runs a test, after which nothing may be counted any more.
+func withTestMesh(t *testing.T, do func(m *testMesh)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		m := &testMesh{t: t, startTime: time.Now(), done: make(chan struct{}), tunnelDelays: map[string]time.Duration{}, cluster: newTestCluster("c")}
+		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{newPodEndpoint(1, 0)}, compiled.RoundRobin
+		m.tcp = &compiled.TCPProxy{Clusters: []compiled.WeightedCluster{{Name: "c"}}, AccessLogs: []filter.AccessLog{m}}
+		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcp})
+		m.info = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321")}
+		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}), LookupPeer: func(e *compiled.Endpoint, info *hbone.PeerInfo) *telemetry.Peer {
+			if info != nil {
+				return &telemetry.Peer{Name: info.Baggage}
+			}
+			return &telemetry.Peer{Name: e.DisplayName}
+		}}
+		defer func() {
+			close(m.done)
+			m.mu.Lock()
+			for _, p := range m.pipes {
+				_ = p.Close()
+			}
+			m.mu.Unlock()
+			c := m.env.Clusters.Get("c")
+			m.env.Clusters.Close()
+			if time.Sleep(time.Hour); m.env.Stats.Active.Load() != 0 || c.Stats.ConnectionsActive.Load() != 0 || c.Stats.RequestsActive.Load() != 0 {
+				t.Errorf("when all is over: %d sessions, %d connections", m.env.Stats.Active.Load(), c.Stats.ConnectionsActive.Load())
+			}
+		}()
+		do(m)
+	})
+}
+
+// serve returns a connection to a server of tunnels. delay says after how long it opens one.
+func (m *testMesh) newTunnelServer(delay func(authority string) time.Duration, handle func(message.Conn)) net.Conn {
+	local, remote := net.Pipe()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.pipes = append(m.pipes, remote)
+	go func() {
+		_ = h2.NewServer(remote, h2.Options{}, func(s *h2.Stream) {
+			var h message.Head
+			if _, err := s.ReadHead(&h); err != nil {
+				return
+			}
+			d := delay(h.Authority)
+			time.Sleep(d)
+			h = message.Head{Status: map[bool]int{false: 200, true: 503}[d < 0]}
+			h.Fields.AppendID(header.Baggage, "told")
+			_, _ = s.WriteHead(&h, d < 0), s.Flush() // a reset that comes at once shows inside
+			if d >= 0 {
+				handle(s.Tunnel())
+				<-m.done // what becomes of the tunnel is the session's doing alone
+			}
+		}).Serve()
+	}()
+	return local
+}
+
+// DialContext connects to the node of the pods.
+func (m *testMesh) DialContext(_ context.Context, _, address string) (net.Conn, error) {
+	if address != "node" {
+		return nil, errors.New("no way to " + address)
+	}
+	return m.newTunnelServer(func(authority string) time.Duration {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.dialedPods = append(m.dialedPods, authority)
+		return m.tunnelDelays[authority]
+	}, func(c message.Conn) {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		m.server = newTestPeer(c)
+	}), nil
+}
+
+func (m *testMesh) Log(r *telemetry.Record) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.records = append(m.records, *r)
+}
+
+func (m *testMesh) pushCluster() {
+	next := *m.cluster
+	m.env.Clusters.Update(&compiled.Config{Clusters: map[string]*compiled.Cluster{"c": &next}})
+}
+
+// filters puts a chain with these in force.
+func (m *testMesh) setFilters(list ...filter.Network) *compiled.Chain {
+	c := &compiled.Chain{Name: "chain", TCP: m.tcp, NetworkFilters: list, NetworkPlan: planOf(list...)}
+	m.chain.Store(c)
+	return c
+}
+
+// begin connects the client, and returns when nothing happens any more.
+func (m *testMesh) startSession() {
+	m.pushCluster()
+	c := h2.NewClient(m.newTunnelServer(func(string) time.Duration { return 0 }, func(down message.Conn) {
+		m.session = m.env.NewSession(down, &m.info, chainFunc(m.chain.Load))
+		var o *sniff.Inspector
+		if m.helloTimeout != nil {
+			o = sniff.NewInspector(down, time.Millisecond)
+			m.session.WatchHello(*m.helloTimeout)
+		}
+		m.session.Serve(o)
+	}), h2.Options{})
+	go func() { _ = c.Serve() }()
+	s, err := c.Open()
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	// A reset may overtake each of these, and is noted next.
+	_ = s.WriteHead(&message.Head{Method: "CONNECT", Authority: "a:80"}, false)
+	_ = s.Flush()
+	_, _ = s.ReadHead(&message.Head{})
+	m.client = newTestPeer(s.Tunnel())
+	synctest.Wait()
+}
+
+// want says what both sides have got so far, and what the log has: "" while the session lasts.
+func (m *testMesh) checkState(client, server, log string) {
+	m.t.Helper()
+	synctest.Wait()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	got := ""
+	for _, r := range m.records {
+		lasted, _ := r.Duration.Get()
+		got += strings.TrimSpace(fmt.Sprint("after ", lasted, " ", r.Flags, " ", r.ConnectionTerminationDetails))
+		if f := r.Failure; f != nil {
+			got += strings.TrimRight(fmt.Sprint(", ", f.Cause, " ", f.Setting, f.Said), " ")
+		}
+	}
+	if m.client.transcript() != client || m.server.transcript() != server || got != log {
+		m.t.Errorf("the client has %.80q, the server %.80q, the log %q; want %.80q, %.80q, %q", m.client.transcript(), m.server.transcript(), got, client, server, log)
+	}
+}
+
+// gate is a function as a filter.
+type networkFilterFunc func(*filter.Conn) *filter.Denial
+
+func (networkFilterFunc) Name() string                            { return "gate" }
+func (g networkFilterFunc) Connect(c *filter.Conn) *filter.Denial { return g(c) }
+
+const (
+	resetMarker  = "<CONNECT_ERROR>"
+	noConnMarker = "<no connection>"
+)

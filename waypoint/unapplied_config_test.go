@@ -1,0 +1,163 @@
+package waypoint_test
+
+import (
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilter {
+	t.Helper()
+	a, err := anypb.New(config)
+	testutil.NoError(t, err)
+	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}}
+}
+
+// metric returns the line of a metric that begins so, "" if there is none.
+func (m *testMesh) metricLine(prefix string) string {
+	m.t.Helper()
+	var b strings.Builder
+	testutil.NoError(m.t, m.server.Registry().WriteProxy(&b))
+	for line := range strings.Lines(b.String()) {
+		if strings.HasPrefix(line, prefix) {
+			return strings.TrimSpace(line)
+		}
+	}
+	return ""
+}
+
+// A filter that cannot be run and is added to a service refuses its requests, on connections that are open too: it could be what denies. With a regular expression
+// that is none, which Envoy would not take either, the service goes on with the routes from before, under new policy. istiod hears of both, with each
+// push; the log has each once; the metric has it until it is taken back.
+func TestUnappliedConfigIsReported(t *testing.T) {
+	m := newSampleMesh(t, withoutPolicy)
+	log := &syncBuffer{}
+	m.logger = slog.New(slog.NewTextHandler(log, nil))
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
+	get := func(path string, want int) {
+		t.Helper()
+		if s, body := doRequest(t, client, "GET", "http://helloworld:5000"+path, ""); s != want {
+			t.Errorf("%s: %d %q, want %d", path, s, body, want)
+		}
+	}
+	get("/hello", 200)
+
+	before := m.server.CompiledConfig().Version
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})}, h.HttpFilters...)
+	}))
+	m.waitForNewConfig(t, before)
+	m.waitForNACK(t, "main_internal", httpChain, "my.processor", "it fails closed")
+	get("/hello", 500)
+	if line := m.metricLine(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="nobody"}`); line == "" {
+		t.Error("no metric tells")
+	}
+	testutil.Eventually(t, "the log names it once", func() error {
+		if n := strings.Count(log.String(), "the affected requests fail closed"); n != 1 {
+			return fmt.Errorf("%d times:\n%s", n, log.String())
+		}
+		return nil
+	})
+
+	secret := &rbacv3.Principal{Identifier: &rbacv3.Principal_UrlPath{UrlPath: &matcherv3.PathMatcher{Rule: &matcherv3.PathMatcher_Path{
+		Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "/hello/secret"}}}}}}
+	before = m.server.CompiledConfig().Version
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters[0] = httpFilter(t, "new.deny", &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{"p": {
+			Permissions: []*rbacv3.Permission{{Rule: &rbacv3.Permission_Any{Any: true}}}, Principals: []*rbacv3.Principal{secret}}}}})
+		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{
+			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
+	}))
+	m.waitForNewConfig(t, before)
+	m.waitForNACK(t, httpChain, "regex", "last valid")
+	get("/hello", 200)
+	get("/hello/secret", 403)
+	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="last_good"}`
+	if line := m.metricLine(series); line == "" {
+		t.Error("no metric tells")
+	}
+	if line := m.metricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 1") {
+		t.Errorf("the metric says %q", line)
+	}
+
+	m.editMainListener(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"}}
+	}))
+	testutil.Eventually(t, "the mistake is taken back", func() error {
+		if line := m.metricLine(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
+			return fmt.Errorf("%q", line)
+		}
+		return nil
+	})
+	testutil.Eventually(t, "the new routes are in force", func() error {
+		if s, _ := doRequest(t, client, "GET", "http://helloworld:5000/moved", ""); s != 200 {
+			return fmt.Errorf("%d", s)
+		}
+		return nil
+	})
+	if line := m.metricLine(series); line != "" {
+		t.Errorf("the metric still has %s", line)
+	}
+}
+
+// A chain keeps its previous version until its extension config (ECDS) arrives. If
+// that never happens, the chain fails closed.
+func TestChainWaitsForExtensionConfig(t *testing.T) {
+	t.Parallel() // it waits
+	m := newSampleMesh(t, withoutPolicy)
+	m.startHBONEPod(podV1, httpApp(helloHandler("v1")))
+	m.setEndpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.DrainOptions{GracePeriod: 100 * time.Millisecond})
+	client := m.newClient("sleep").http1Client(httpVIP)
+	discovered := func(name string) func(*listenerv3.Listener) {
+		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: name, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: &corev3.ExtensionConfigSource{
+				ConfigSource: &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
+				TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"},
+			}}}}, h.HttpFilters...)
+		})
+	}
+	get := func() int { s, _ := doRequest(t, client, "GET", "http://helloworld:5000/hello", ""); return s }
+	if s := get(); s != 200 {
+		t.Fatal(s)
+	}
+	m.pushAndWait(t, func() { m.editMainListener(discovered("comes")) })
+	if s := get(); s != 200 || len(m.server.Report().FailedParts) > 0 {
+		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.Report().FailedParts)
+	}
+	warm := func() error {
+		if len(m.server.CompiledConfig().WarmingChains) > 0 {
+			return errNotYet
+		}
+		return nil
+	}
+	m.ads.set("comes", &corev3.TypedExtensionConfig{Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig()})
+	testutil.Eventually(t, "the extension config", warm)
+	if s := get(); s != 200 {
+		t.Errorf("%d after it has come", s)
+	}
+	m.pushAndWait(t, func() { m.editMainListener(discovered("does not come")) })
+	testutil.Eventually(t, "the timeout", warm)
+	if s := get(); s != 500 {
+		t.Errorf("%d without a filter that could deny", s)
+	}
+}

@@ -1,0 +1,30 @@
+package xdsvalue
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+)
+
+func TestZeroDiffersFromUnset(t *testing.T) {
+	if Or(wrapperspb.UInt32(0), 7) != 0 || Or((*wrapperspb.UInt32Value)(nil), 7) != 7 {
+		t.Error("a number that is zero is not told from one that is not set")
+	}
+	if Duration(durationpb.New(0), time.Second) != 0 || Duration(nil, time.Second) != time.Second {
+		t.Error("a duration that is zero is not told from one that is not set")
+	}
+}
+
+func TestFraction(t *testing.T) {
+	for denominator, want := range map[typev3.FractionalPercent_DenominatorType]uint32{
+		typev3.FractionalPercent_HUNDRED: 100, typev3.FractionalPercent_TEN_THOUSAND: 10_000, typev3.FractionalPercent_MILLION: 1_000_000, -1: 100,
+	} {
+		if n, of := Fraction(&typev3.FractionalPercent{Numerator: 3, Denominator: denominator}); n != 3 || of != want {
+			t.Errorf("%v: %d of %d", denominator, n, of)
+		}
+	}
+}

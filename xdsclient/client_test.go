@@ -1,0 +1,166 @@
+package xdsclient
+
+import (
+	"crypto/x509"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+	"unicode/utf8"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/protobuf/types/known/anypb"
+)
+
+func TestNewRejectsInvalidConfig(t *testing.T) {
+	good := Config{
+		Target: "istiod:15012", Node: &corev3.Node{Id: "n"}, RootCAs: func() (*x509.CertPool, error) { return x509.NewCertPool(), nil },
+	}
+	if _, err := New(good, &recordingHandler{}); err != nil {
+		t.Fatal(err)
+	}
+	for want, spoil := range map[string]func(*Config){
+		"Target": func(c *Config) { c.Target = "istiod" }, "Node.id": func(c *Config) { c.Node = nil },
+		"RootCAs": func(c *Config) { c.RootCAs = nil },
+	} {
+		cfg := good
+		spoil(&cfg)
+		if _, err := New(cfg, &recordingHandler{}); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("error %v does not name %s", err, want)
+		}
+	}
+	if _, err := New(good, nil); err == nil {
+		t.Error("a nil handler was taken")
+	}
+}
+
+func TestBackoffDelayRange(t *testing.T) {
+	b := Backoff{}.withDefaults()
+	for n, whole := range []time.Duration{500 * time.Millisecond, time.Second, 2 * time.Second, 4 * time.Second, 8 * time.Second, 16 * time.Second, 30 * time.Second, 30 * time.Second} {
+		if low, high := b.delay(n, 0), b.delay(n, 1); low != whole/2 || high != whole {
+			t.Errorf("wait(%d) is in [%v, %v], want [%v, %v]", n, low, high, whole/2, whole)
+		}
+	}
+	if got := b.delay(1<<30, 0); got != b.Max/2 {
+		t.Errorf("after very many attempts: %v", got)
+	}
+	if got := (Backoff{Initial: time.Minute}).withDefaults().Max; got != time.Minute {
+		t.Errorf("Max below Initial: %v", got)
+	}
+}
+
+// A thousand clients lose istiod for five minutes. Those that wait for their first configuration are back within two seconds, and those that
+// serve within thirty; neither come all at once, and the latter stay below what istiod takes in a second.
+func TestReconnectsAreSpreadAfterOutage(t *testing.T) {
+	const clients, outage = 1000, 5 * time.Minute
+	for name, c := range map[string]struct {
+		backoff                Backoff
+		latest                 time.Duration
+		maxPerSlot, slotMillis int // clients in one slot of so many milliseconds
+	}{
+		"waiting": {Backoff{}.withDefaults().beforeFirstConfig(), 2 * time.Second, 200, 100},
+		"serving": {Backoff{}.withDefaults(), 30 * time.Second, 100, 1000},
+	} {
+		slots := map[time.Duration]int{}
+		for range clients {
+			at := time.Duration(0)
+			for n := 0; at < outage; n++ {
+				at += c.backoff.randomDelay(n)
+			}
+			if late := at - outage; late > c.latest {
+				t.Errorf("%s: a client is back after %v", name, late)
+			}
+			slots[(at-outage)/(time.Duration(c.slotMillis)*time.Millisecond)]++
+		}
+		for at, n := range slots {
+			if n > c.maxPerSlot {
+				t.Errorf("%s: %d of %d clients come in one slot of %d ms (%d)", name, n, clients, c.slotMillis, at)
+			}
+		}
+	}
+}
+
+// TestErrorDetailIsBounded: a NACK of anything can be sent.
+func TestErrorDetailIsBounded(t *testing.T) {
+	var many []Rejection
+	for i := range 10_000 {
+		many = append(many, Rejection{Name: fmt.Sprint("r", i), Field: "f", Reason: "\xff" + strings.Repeat("ä", 1000)})
+	}
+	got := errorDetail(TypeListener, many).GetMessage()
+	if len(got) > maxErrorDetailBytes+100 || !utf8.ValidString(got) {
+		t.Errorf("%d bytes, UTF-8 %v", len(got), utf8.ValidString(got))
+	}
+	if !strings.HasPrefix(got, "Error adding/updating listener(s) r0: f: ") || !strings.HasSuffix(got, " more") {
+		t.Errorf("%q … %q", got[:60], got[len(got)-20:])
+	}
+	if got := errorDetail("type.googleapis.com/a.b.Thing", []Rejection{{Name: "x", Reason: "bad"}}).GetMessage(); got != "Error adding/updating Thing(s) x: bad" {
+		t.Errorf("%q", got)
+	}
+}
+
+// push makes a response with n clusters of 500 bytes.
+func clusterResponse(n int) *discoveryv3.DeltaDiscoveryResponse {
+	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n"}
+	for i := range n {
+		resp.Resources = append(resp.Resources, &discoveryv3.Resource{
+			Name:     fmt.Sprintf("inbound-vip|80|http|service-%d.namespace.svc.cluster.local", i),
+			Resource: &anypb.Any{TypeUrl: TypeCluster, Value: []byte(strings.Repeat("x", 500))},
+		})
+	}
+	return resp
+}
+
+// TestTooMuchToTell: a client that holds more names than istiod's limit for a request says nothing of them after a reconnect. The first
+// response then is the whole truth.
+func TestOversizedInitialVersionsAreOmitted(t *testing.T) {
+	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
+	const n = 40_000
+	m.connect()
+	m.takeRequests()
+	m.receive(clusterResponse(n))
+	m.finish(nil, time.Now())
+
+	m.connect()
+	if got := m.takeRequests()[0]; len(got.GetInitialResourceVersions()) != 0 {
+		t.Fatalf("%d names are told", len(got.GetInitialResourceVersions()))
+	}
+	u := m.receive(clusterResponse(n - 2))
+	if u == nil || len(u.Removed) != 2 || len(u.Changed) != 0 {
+		t.Fatalf("update %v", u)
+	}
+	m.finish(nil, time.Now())
+	if got := len(m.typeSnapshot(TypeCluster).Entries); got != n-2 {
+		t.Errorf("%d are held", got)
+	}
+	// Only the first response.
+	if u := m.receive(clusterResponse(1)); u != nil {
+		t.Errorf("the second response removed %d", len(u.Removed))
+	}
+	m.finish(nil, time.Now())
+}
+
+// BenchmarkUnchangedPush is what a push of 10,000 clusters costs of which none changed.
+func BenchmarkUnchangedPush(b *testing.B) {
+	m := newStateMachine(&corev3.Node{Id: "n"}, []string{TypeCluster}, nil)
+	m.connect()
+	m.takeRequests()
+	resp := clusterResponse(10_000)
+	b.ReportAllocs()
+	for b.Loop() {
+		m.receive(resp)
+		m.finish(nil, time.Time{})
+		m.takeRequests()
+	}
+}
+
+func TestKeepaliveParams(t *testing.T) {
+	for _, c := range []struct {
+		config        Config
+		time, timeout time.Duration
+	}{{Config{}, 30 * time.Second, 10 * time.Second}, {Config{Keepalive: 5 * time.Minute, KeepaliveTimeout: time.Minute}, 5 * time.Minute, time.Minute}} {
+		if got := c.config.keepaliveParams(); got.Time != c.time || got.Timeout != c.timeout || got.PermitWithoutStream {
+			t.Errorf("%+v", got)
+		}
+	}
+}

@@ -1,0 +1,207 @@
+package xdsclient
+
+import (
+	"bytes"
+	"fmt"
+	"runtime"
+	"slices"
+	"testing"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+)
+
+// Parts that are out at the same time do not overlap, whatever their sizes, and the next message gets the same memory.
+func TestFramePoolBuffersDoNotOverlap(t *testing.T) {
+	f := newFramePool()
+	for round := range 3 {
+		var parts []*[]byte
+		for i := range 12000 {
+			n := fullFrameSize
+			if i%7 == 0 {
+				n = 1 + i
+			}
+			p := f.Get(n)
+			if len(*p) != n {
+				t.Fatalf("asked for %d bytes, got %d", n, len(*p))
+			}
+			(*p)[0], (*p)[n-1] = byte(i), byte(i)
+			parts = append(parts, p)
+		}
+		if n := len(f.largeBlocks.list); n > 170/(maxSharedBytes>>20)+1 {
+			t.Fatalf("round %d: %d blocks for 170 MB", round, n)
+		}
+		f.trim() // while all are out
+		for i, p := range parts {
+			if (*p)[0] != byte(i) || (*p)[len(*p)-1] != byte(i) {
+				t.Fatalf("round %d: part %d was overwritten", round, i)
+			}
+			f.Put(p)
+		}
+	}
+	f.trim()
+	if len(f.largeBlocks.list) > 0 {
+		t.Error("blocks are kept by a connection that is quiet")
+	}
+	if p := f.Get(largeBlockSize + 1); len(*p) != largeBlockSize+1 {
+		t.Error("a part larger than a block")
+	}
+}
+
+// Services are added one after the other: each push begins before the last one has been dealt with, and none costs new memory.
+func TestBackToBackMessagesReuseBlocks(t *testing.T) {
+	f := newFramePool()
+	var before []*[]byte
+	for push := range 100 {
+		var now []*[]byte
+		for range 40 << 20 / fullFrameSize {
+			now = append(now, f.Get(fullFrameSize))
+		}
+		now = append(now, f.Get(5000))
+		for _, p := range before {
+			f.Put(p)
+		}
+		before = now
+		if len(f.largeBlocks.list) > 2 {
+			t.Fatalf("push %d: %d blocks, and only two pushes are in memory", push, len(f.largeBlocks.list))
+		}
+		if used := len(f.current.memory) - len(f.remaining); used > 41<<20 {
+			t.Fatalf("push %d: %d bytes of a block have been touched", push, used)
+		}
+	}
+}
+
+// A message is read where its frames lie. What does not lie behind them comes as a second piece, and all is given back.
+func TestMessagesAreReadInPlace(t *testing.T) {
+	frame := func(f *framePool, what, n int) mem.Buffer {
+		if n <= 1<<10 { // gRPC does the same
+			b := make([]byte, n)
+			fillBytes(b, byte(what))
+			return mem.SliceBuffer(b)
+		}
+		p := f.Get(n)
+		fillBytes(*p, byte(what))
+		return mem.NewBuffer(p, f)
+	}
+	for _, c := range []struct {
+		what   string
+		before int // of another message, still in use
+		sizes  []int
+		after  int // of the next message
+		last   int // how much is copied
+	}{
+		{what: "long", sizes: []int{fullFrameSize, fullFrameSize, 5000}, after: fullFrameSize},
+		{what: "short", sizes: []int{300}},
+		{what: "a short end, and room for it", sizes: []int{fullFrameSize, fullFrameSize, 700}},
+		{what: "a short end, and no room", sizes: []int{fullFrameSize, fullFrameSize, 700}, after: fullFrameSize, last: 700},
+		{what: "the end of a block", before: largeBlockSize - fullFrameSize - 9, sizes: []int{fullFrameSize, fullFrameSize, fullFrameSize}, last: 2 * fullFrameSize},
+	} {
+		f := newFramePool()
+		var others mem.BufferSlice
+		if c.before > 0 {
+			others = append(others, mem.NewBuffer(f.Get(c.before), f))
+		}
+		var message mem.BufferSlice
+		var want []byte
+		for i, n := range c.sizes {
+			message = append(message, frame(f, 1+i, n))
+			want = append(want, message[i].ReadOnlyData()...)
+		}
+		if c.after > 0 {
+			others = append(others, frame(f, 99, c.after))
+		}
+		b, last, free := f.readMessage(message)
+		message.Free() // as gRPC does after Unmarshal
+		if len(last) != c.last || !bytes.Equal(slices.Concat(b, last), want) {
+			t.Errorf("%s: %d and %d bytes of %d", c.what, len(b), len(last), len(want))
+		}
+		if c.after > 0 && bytes.Count(others[len(others)-1].ReadOnlyData(), []byte{99}) != c.after {
+			t.Errorf("%s: the next message was overwritten", c.what)
+		}
+		free()
+		others.Free()
+		if f.buffersInUse != 0 {
+			t.Errorf("%s: %d parts were not given back", c.what, f.buffersInUse)
+		}
+	}
+}
+
+func fillBytes(b []byte, with byte) {
+	for i := range b {
+		b[i] = with
+	}
+}
+
+// What is in force stays as it came when the memory that it came through is used for other messages, and given back.
+func TestCachedResourcesSurviveBufferReuse(t *testing.T) {
+	values := make([][]byte, 4)
+	for i := range values {
+		values[i] = bytes.Repeat([]byte{byte('a' + i)}, 5<<20)
+	}
+	served := func(stream deltaStream) error {
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+		for i, v := range values {
+			// Two are long enough to be kept by their fields.
+			r := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeListener, Nonce: string(rune('a' + i))}
+			for name, value := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {
+				l := newListener(name + string(rune('a'+i)))
+				l.StatPrefix = string(value)
+				r.Resources = append(r.Resources, packResource(t, l.GetName(), l))
+			}
+			if err := stream.Send(r); err != nil {
+				return err
+			}
+		}
+		<-stream.Context().Done()
+		return nil
+	}
+	p := newTestPKI()
+	addr, _ := serveADS(t, p, "127.0.0.1:0", &scriptedServer{script: served})
+	c, _, _ := startClient(t, p, addr, func(c *Config) { c.Wildcard = []string{TypeListener} })
+	testutil.WaitFor(t, "four responses", func() bool { return c.Stats(TypeListener).Accepted == 4 })
+	runtime.GC()
+	for i, v := range values {
+		for name, want := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {
+			r, ok := c.Get(TypeListener, name+string(rune('a'+i)))
+			if !ok {
+				t.Fatalf("%s of response %d is not there", name, i)
+			}
+			l := &listenerv3.Listener{}
+			if err := proto.Unmarshal(r.Bytes(), l); err != nil || l.GetStatPrefix() != string(want) {
+				t.Errorf("%s of response %d is not what was sent", name, i)
+			}
+		}
+	}
+}
+
+// Configurations of so many services come one after the other, each before the one before it has been taken.
+func BenchmarkFramePoolPushes(b *testing.B) {
+	for _, n := range []int{100, 1000, 10000} {
+		b.Run(fmt.Sprint(n), func(b *testing.B) {
+			f, size := newFramePool(), n*4300 // bytes: what istiod sends of a service
+			message := func() (m mem.BufferSlice) {
+				for left := size; left > 0; left -= fullFrameSize {
+					m = append(m, mem.NewBuffer(f.Get(min(left, fullFrameSize)), f))
+				}
+				return m
+			}
+			before, blocks := message(), 0
+			for b.Loop() {
+				next := message()
+				_, _, free := f.readMessage(before)
+				before.Free()
+				blocks = max(blocks, len(f.largeBlocks.list))
+				free()
+				before = next
+			}
+			before.Free()
+			b.ReportMetric(float64(blocks*size)/1e6, "MB-outside")
+		})
+	}
+}
